@@ -25,6 +25,11 @@ const APPARENT_BYTES_BASE: usize = 1024;
 /// An encoding scratch buffer larger than this is not kept for the next message, bytes.
 const SCRATCH_BYTES_KEPT_MAX: usize = 256 * 1024;
 
+/// The most that the verifier may count for a message of this length, bytes.
+pub(crate) fn apparent_bytes_max(message_bytes: usize) -> usize {
+    APPARENT_BYTES_BASE + APPARENT_RATIO_MAX * message_bytes
+}
+
 /// Verifies `bytes` and returns the root table; `what` names it in the error.
 pub(crate) fn root<'a, T>(what: &'static str, bytes: &'a [u8]) -> Result<T::Inner, WireError>
 where
@@ -34,7 +39,7 @@ where
     let options = VerifierOptions {
         max_depth: TABLE_DEPTH_MAX,
         max_tables: limits::TABLES_PER_FRAME_MAX,
-        max_apparent_size: APPARENT_BYTES_BASE + APPARENT_RATIO_MAX * bytes.len(),
+        max_apparent_size: apparent_bytes_max(bytes.len()),
         ignore_missing_null_terminator: false,
     };
     flatbuffers::root_with_opts::<T>(&options, bytes).map_err(|error| malformed(what, error))

@@ -162,7 +162,7 @@ impl<'a> Command<'a> {
 }
 
 /// Reads a verified command; what this version does not know is `Malformed`.
-fn read<'a>(bytes: &[u8], command: &fb::Command<'a>) -> Result<Command<'a>, WireError> {
+fn read<'a>(bytes: &'a [u8], command: &fb::Command<'a>) -> Result<Command<'a>, WireError> {
     if command.version() != limits::COMMAND_VERSION {
         return Err(codec::malformed(
             WHAT,

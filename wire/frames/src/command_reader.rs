@@ -1,29 +1,56 @@
-//! Verifies and reads a KV or record command in one pass.
+//! Verifies and reads a KV command, a transaction or a record command in one pass.
 //!
 //! Every server decodes every entry, and the general flatbuffers verifier takes longer than the lookup of
 //! the key. Invariant: [`read`] accepts only what that verifier accepts, with the same result. Everything
 //! else, including every error, is left to the verifier.
 
-use crate::{Command, KvCommand, KvVerb, RecordCommand, RecordKind, generated::wire as fb, limits};
+use crate::{
+    Command, KvCommand, KvVerb, RecordCommand, RecordKind, TxnOps, codec,
+    generated::wire as fb,
+    limits,
+    table::Table,
+    txn::{OP_BYTES_MIN, OpFields},
+};
 
-/// Length of the longest vtable of these tables, bytes. A KV command with `args` has a longer one.
-const VTABLE_BYTES_MAX: usize = 16;
+/// The most that the verifier counts for a command, and for each operation, beside their vectors of bytes.
+const APPARENT_TABLE_BYTES_MAX: usize = 208;
 
-/// The KV or record command in `bytes`; `None` for any other content.
+/// The command in `bytes`; `None` for any other content.
 pub(crate) fn read(bytes: &[u8]) -> Option<Command<'_>> {
-    let command = Table::at(bytes, follow(bytes, 0)?)?;
+    let command = Table::behind(bytes, 0)?;
     let is_usual = command.scalar(fb::Command::VT_VERSION)? == [limits::COMMAND_VERSION]
         && command.scalar(fb::Command::VT_IGNORE_UNKNOWN)? == [0];
-    if !is_usual {
+    let body = command.table(fb::Command::VT_BODY)?;
+    // Only an operation of a transaction has `args`.
+    let is_short = |table: &Table<'_>| table.ends_with(fb::KvCommand::VT_SESSION);
+    if !(is_usual && is_short(&command) && is_short(&body)) {
         return None;
     }
     let [body_type] = command.scalar(fb::Command::VT_BODY_TYPE)?;
-    let body = Table::at(bytes, follow(bytes, command.field(fb::Command::VT_BODY)?)?)?;
     match fb::CommandBody(body_type) {
         fb::CommandBody::KvCommand => read_kv(&body).map(Command::Kv),
         fb::CommandBody::RecordCommand => read_record(&body).map(Command::Record),
+        fb::CommandBody::TxnCommand => read_txn(&body, bytes.len()).map(Command::Txn),
         _ => None,
     }
+}
+
+#[inline(never)]
+fn read_txn<'a>(txn: &Table<'a>, command_bytes: usize) -> Option<TxnOps<'a>> {
+    let ops = txn.tables(fb::TxnCommand::VT_OPS)?;
+    if ops.len() > limits::TXN_OPS_MAX.min(command_bytes / OP_BYTES_MIN) {
+        return None;
+    }
+    let mut apparent_bytes = APPARENT_TABLE_BYTES_MAX * (1 + ops.len());
+    for at in 0..ops.len() {
+        let op = OpFields::read(&ops.get(at)?)?;
+        if !op.has_known_vtables {
+            return None;
+        }
+        apparent_bytes += op.vector_bytes();
+        op.check().ok()?;
+    }
+    (apparent_bytes <= codec::apparent_bytes_max(command_bytes)).then(|| TxnOps::checked(ops))
 }
 
 fn read_record<'a>(record: &Table<'a>) -> Option<RecordCommand<'a>> {
@@ -48,60 +75,10 @@ fn read_kv<'a>(kv: &Table<'a>) -> Option<KvCommand<'a>> {
     fits.then_some(read)
 }
 
-/// The scalar at `at`, which must be aligned to its size.
-fn aligned<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
-    let scalar = bytes.get(at..)?.first_chunk()?;
-    at.is_multiple_of(N).then_some(*scalar)
-}
-
-/// The position that the offset at `at` points to.
-fn follow(bytes: &[u8], at: usize) -> Option<usize> {
-    at.checked_add(u32::from_le_bytes(aligned(bytes, at)?) as usize)
-}
-
-struct Table<'a> {
-    bytes: &'a [u8],
-    at: usize,
-    vtable: &'a [u8],
-}
-
-impl<'a> Table<'a> {
-    #[inline]
-    fn at(bytes: &'a [u8], at: usize) -> Option<Self> {
-        let back = i32::from_le_bytes(aligned(bytes, at)?);
-        let start = at.checked_add_signed((back as isize).checked_neg()?)?;
-        let length = usize::from(u16::from_le_bytes(aligned(bytes, start)?));
-        let vtable = bytes.get(start..start + length)?;
-        let is_usual = length.is_multiple_of(2) && length <= VTABLE_BYTES_MAX;
-        is_usual.then_some(Self { bytes, at, vtable })
-    }
-
-    /// The position of a field; `None` if it is absent.
-    fn field(&self, slot: u16) -> Option<usize> {
-        let offset = u16::from_le_bytes(aligned(self.vtable, usize::from(slot))?);
-        (offset != 0).then_some(self.at + usize::from(offset))
-    }
-
-    /// An absent scalar is zero.
-    fn scalar<const N: usize>(&self, slot: u16) -> Option<[u8; N]> {
-        (self.field(slot)).map_or(Some([0; N]), |at| aligned(self.bytes, at))
-    }
-
-    /// An absent vector is empty.
-    #[inline]
-    fn vector(&self, slot: u16) -> Option<&'a [u8]> {
-        let Some(field) = self.field(slot) else {
-            return Some(&[]);
-        };
-        let at = follow(self.bytes, field)?;
-        let length = u32::from_le_bytes(aligned(self.bytes, at)?) as usize;
-        self.bytes.get(at + 4..)?.get(..length)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Addition, KeyRange, Ttl, TxnArgs, TxnOp, TxnVerb};
 
     #[test]
     fn any_changed_byte_or_cut_is_refused_or_read_as_by_the_verifier() {
@@ -126,7 +103,37 @@ mod tests {
                 body: b"body",
             })
         };
+        let op = |verb, args| TxnOp {
+            args,
+            ..TxnOp::new(verb, b"key")
+        };
+        let range = KeyRange {
+            start: b"a",
+            end: b"z",
+            reverse: true,
+            limit: 3,
+        };
+        let addition = Addition {
+            min: -5,
+            max: 5,
+            ..Addition::new(2)
+        };
+        let ops = [
+            TxnOp {
+                value: b"value",
+                flags: 7,
+                index: 8,
+                session: b"session",
+                ..op(TxnVerb::Kv(KvVerb::Lock), TxnArgs::None)
+            },
+            op(TxnVerb::SetTtl, TxnArgs::Ttl(Ttl::Ms(2000))),
+            op(TxnVerb::Add, TxnArgs::Add(addition)),
+            op(TxnVerb::Add, TxnArgs::Add(Addition::new(1))),
+            op(TxnVerb::GetRange, TxnArgs::Range(range)),
+        ];
         for command in [
+            Command::Txn(TxnOps::new(&ops)),
+            Command::Txn(TxnOps::new(&[])),
             kv(KvVerb::Set, 0, &b""[..]),
             kv(KvVerb::Lock, 7, b"session"),
             record(RecordKind::Register),
@@ -143,5 +150,34 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn operations_that_share_one_value_are_refused_as_by_the_verifier() {
+        let mut outcomes = Vec::new();
+        for ops in 1..40 {
+            let bytes = codec::encoded(|builder| {
+                let args = fb::KvCommandArgs {
+                    key: Some(codec::put(builder, b"key")),
+                    value: Some(codec::put(builder, &[0; 600])),
+                    ..fb::KvCommandArgs::default()
+                };
+                let op = fb::KvCommand::create(builder, &args);
+                let ops = Some(builder.create_vector(&vec![op; ops]));
+                let txn = fb::TxnCommand::create(builder, &fb::TxnCommandArgs { ops });
+                let args = fb::CommandArgs {
+                    version: limits::COMMAND_VERSION,
+                    ignore_unknown: false,
+                    body_type: fb::CommandBody::TxnCommand,
+                    body: Some(txn.as_union_value()),
+                };
+                let command = fb::Command::create(builder, &args);
+                builder.finish_minimal(command);
+            });
+            assert_eq!(Command::decode(&bytes), Command::verify(&bytes));
+            outcomes.push(Command::decode(&bytes).is_ok());
+        }
+        outcomes.dedup();
+        assert_eq!(outcomes, [true, false]);
     }
 }

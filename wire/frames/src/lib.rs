@@ -36,6 +36,7 @@ mod reply;
 mod row_counts;
 #[doc(hidden)]
 pub mod secret;
+mod table;
 #[doc(hidden)]
 pub mod texts;
 mod token;

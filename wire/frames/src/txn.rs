@@ -5,7 +5,7 @@
 //! Decoding checks every operation and copies none: they are read in place when they are applied.
 
 use bytes::Bytes;
-use flatbuffers::{ForwardsUOffset, Vector, WIPOffset};
+use flatbuffers::WIPOffset;
 
 use crate::{
     KvRow, RowCounts, TxnArgs, WireError,
@@ -13,11 +13,13 @@ use crate::{
     command::KvVerb,
     generated::wire as fb,
     limits,
+    table::{Table, Tables},
+    txn_args::ArgsFields,
 };
 
 const WHAT: &str = "transaction";
 /// An operation is a table with a key at least, and the offset to it.
-const OP_BYTES_MIN: usize = 16;
+pub(crate) const OP_BYTES_MIN: usize = 16;
 /// An error is a table with a message, and the offset to it.
 const ERROR_BYTES_MIN: usize = 16;
 
@@ -173,7 +175,7 @@ pub struct TxnOps<'a>(Source<'a>);
 
 #[derive(Clone, Copy)]
 enum Source<'a> {
-    Decoded(Vector<'a, ForwardsUOffset<fb::KvCommand<'a>>>),
+    Decoded(Tables<'a>),
     Given(&'a [TxnOp<'a>]),
 }
 
@@ -205,19 +207,27 @@ impl<'a> TxnOps<'a> {
     pub fn iter(&self) -> impl Iterator<Item = TxnOp<'a>> + use<'a> {
         let source = self.0;
         (0..self.len()).map(move |at| match source {
-            Source::Decoded(ops) => read_op(&ops.get(at)).expect("checked when it was decoded"),
+            Source::Decoded(ops) => read_op(&ops, at).expect("checked when it was decoded"),
             Source::Given(ops) => ops[at],
         })
     }
 
     /// Checks every operation of a verified table.
-    pub(crate) fn read(bytes: &[u8], txn: &fb::TxnCommand<'a>) -> Result<Self, WireError> {
-        let ops = codec::elements(WHAT, bytes, txn.ops(), OP_BYTES_MIN)?;
-        codec::at_most("operations", ops.len(), limits::TXN_OPS_MAX)?;
-        for op in ops {
-            read_op(&op)?;
+    pub(crate) fn read(command: &'a [u8], txn: &fb::TxnCommand<'a>) -> Result<Self, WireError> {
+        let count = codec::elements(WHAT, command, txn.ops(), OP_BYTES_MIN)?.len();
+        codec::at_most("operations", count, limits::TXN_OPS_MAX)?;
+        let txn = Table::behind(command, 0).and_then(|root| root.table(fb::Command::VT_BODY));
+        let ops = txn.and_then(|txn| txn.tables(fb::TxnCommand::VT_OPS));
+        let ops = ops.ok_or_else(out_of_bounds)?;
+        for at in 0..count {
+            read_op(&ops, at)?;
         }
-        Ok(Self(Source::Decoded(txn.ops().unwrap_or_default())))
+        Ok(Self::checked(ops))
+    }
+
+    /// Operations of which each has passed [`OpFields::check`].
+    pub(crate) fn checked(ops: Tables<'a>) -> Self {
+        Self(Source::Decoded(ops))
     }
 
     pub(crate) fn build(&self, builder: &mut Builder) -> WIPOffset<fb::TxnCommand<'static>> {
@@ -241,29 +251,88 @@ impl PartialEq for TxnOps<'_> {
 
 impl Eq for TxnOps<'_> {}
 
-fn read_op<'a>(op: &fb::KvCommand<'a>) -> Result<TxnOp<'a>, WireError> {
-    let Some(verb) = TxnVerb::from_number(op.verb()) else {
-        let why = format_args!("unknown verb {}", op.verb());
-        return Err(codec::malformed(WHAT, why));
-    };
-    let mut read = TxnOp {
-        verb,
-        key: codec::field(op.key()),
-        value: codec::field(op.value()),
-        flags: op.flags(),
-        index: op.index(),
-        session: codec::field(op.session()),
-        args: TxnArgs::None,
-    };
-    codec::at_most("key", read.key.len(), limits::KEY_BYTES_MAX)?;
-    codec::at_most("session", read.session.len(), limits::SESSION_BYTES_MAX)?;
-    if read.key.is_empty() && !verb.takes_prefix() {
-        return Err(codec::malformed(WHAT, "a key is empty"));
+fn read_op<'a>(ops: &Tables<'a>, at: usize) -> Result<TxnOp<'a>, WireError> {
+    let fields = ops.get(at).and_then(|op| OpFields::read(&op));
+    fields.ok_or_else(out_of_bounds)?.check()
+}
+
+#[cold]
+fn out_of_bounds() -> WireError {
+    codec::malformed(WHAT, "an operation lies outside the command")
+}
+
+/// The fields of an operation's table.
+pub(crate) struct OpFields<'a> {
+    verb: u8,
+    key: &'a [u8],
+    value: &'a [u8],
+    flags: u64,
+    index: u64,
+    session: &'a [u8],
+    args: Option<ArgsFields<'a>>,
+    /// Whether no vtable has a field of a later schema.
+    pub(crate) has_known_vtables: bool,
+}
+
+impl<'a> OpFields<'a> {
+    #[inline(always)]
+    pub(crate) fn read(op: &Table<'a>) -> Option<Self> {
+        let [verb] = op.scalar(fb::KvCommand::VT_VERB)?;
+        let mut has_known_vtables = op.ends_with(fb::KvCommand::VT_ARGS);
+        let mut args = None;
+        if op.field(fb::KvCommand::VT_ARGS).is_some() {
+            let table = op.table(fb::KvCommand::VT_ARGS)?;
+            has_known_vtables &= table.ends_with(fb::TxnArgs::VT_LIMIT);
+            args = Some(ArgsFields::read(&table)?);
+        }
+        Some(Self {
+            verb,
+            key: op.vector(fb::KvCommand::VT_KEY)?,
+            value: op.vector(fb::KvCommand::VT_VALUE)?,
+            flags: u64::from_le_bytes(op.scalar(fb::KvCommand::VT_FLAGS)?),
+            index: u64::from_le_bytes(op.scalar(fb::KvCommand::VT_INDEX)?),
+            session: op.vector(fb::KvCommand::VT_SESSION)?,
+            args,
+            has_known_vtables,
+        })
     }
-    if verb.has_args() {
-        read.args = TxnArgs::read(verb, op)?;
+
+    /// The length of all its vectors, bytes.
+    pub(crate) fn vector_bytes(&self) -> usize {
+        let of_args = self.args.as_ref().map_or(0, ArgsFields::vector_bytes);
+        self.key.len() + self.value.len() + self.session.len() + of_args
     }
-    Ok(read)
+
+    /// The operation, if the fields are valid for their verb.
+    #[inline(always)]
+    pub(crate) fn check(&self) -> Result<TxnOp<'a>, WireError> {
+        let Some(verb) = TxnVerb::from_number(self.verb) else {
+            let why = format_args!("unknown verb {}", self.verb);
+            return Err(codec::malformed(WHAT, why));
+        };
+        codec::at_most("key", self.key.len(), limits::KEY_BYTES_MAX)?;
+        codec::at_most("session", self.session.len(), limits::SESSION_BYTES_MAX)?;
+        if self.key.is_empty() && !verb.takes_prefix() {
+            return Err(codec::malformed(WHAT, "a key is empty"));
+        }
+        let args = match &self.args {
+            _ if !verb.has_args() => TxnArgs::None,
+            Some(args) => args.check(verb, self.key)?,
+            None => {
+                let why = format_args!("{verb:?} lacks its arguments");
+                return Err(codec::malformed(WHAT, why));
+            }
+        };
+        Ok(TxnOp {
+            verb,
+            key: self.key,
+            value: self.value,
+            flags: self.flags,
+            index: self.index,
+            session: self.session,
+            args,
+        })
+    }
 }
 
 fn build_op(builder: &mut Builder, op: &TxnOp<'_>) -> WIPOffset<fb::KvCommand<'static>> {

@@ -1,6 +1,6 @@
 //! The arguments of the transaction verbs for TTLs, counters, sequences and ranges.
 //!
-//! They are a table of their own, which is read only for these verbs, so that other operations do not pay for them.
+//! They are a table of their own, which only these verbs have, so that other operations do not pay for them.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use crate::{
     codec::{self, Builder},
     generated::wire as fb,
     limits,
+    table::Table,
 };
 
 const WHAT: &str = "transaction";
@@ -38,8 +39,9 @@ impl Ttl {
             .then_some(Self::Ms(ms))
     }
 
-    fn read(args: &fb::TxnArgs<'_>) -> Result<Self, WireError> {
-        match (args.ttl_ms(), args.keep_ttl()) {
+    #[inline]
+    fn read(args: &ArgsFields<'_>) -> Result<Self, WireError> {
+        match (args.ttl_ms, args.keep_ttl) {
             (0, false) => Ok(Self::None),
             (0, true) => Ok(Self::Keep),
             (_, true) => Err(codec::malformed(WHAT, "a TTL is both set and kept")),
@@ -118,43 +120,6 @@ impl<'a> TxnArgs<'a> {
         }
     }
 
-    /// Checks and reads the arguments of a verb that [has some](TxnVerb::has_args).
-    #[cold]
-    pub(crate) fn read(verb: TxnVerb, op: &fb::KvCommand<'a>) -> Result<Self, WireError> {
-        let Some(args) = op.args() else {
-            let why = format_args!("{verb:?} lacks its arguments");
-            return Err(codec::malformed(WHAT, why));
-        };
-        let ttl = Ttl::read(&args)?;
-        match verb {
-            TxnVerb::GetRange => {
-                let range = KeyRange {
-                    start: codec::field(args.start()),
-                    end: codec::field(args.end()),
-                    reverse: args.reverse(),
-                    limit: args.limit(),
-                };
-                range.check().map(|()| Self::Range(range))
-            }
-            TxnVerb::Add => Ok(Self::Add(Addition {
-                delta: args.delta(),
-                min: args.min(),
-                max: args.max(),
-                ttl,
-            })),
-            TxnVerb::Append => {
-                let key_bytes = codec::field(op.key()).len() + limits::SEQUENCE_SUFFIX_BYTES;
-                codec::at_most("appended key", key_bytes, limits::KEY_BYTES_MAX)?;
-                Ok(Self::Ttl(ttl))
-            }
-            TxnVerb::Expire if ttl == Ttl::Keep => {
-                let why = "Expire cannot keep a TTL; give a duration, or 0 to remove it";
-                Err(codec::malformed(WHAT, why))
-            }
-            _ => Ok(Self::Ttl(ttl)),
-        }
-    }
-
     #[cold]
     pub(crate) fn build(&self, builder: &mut Builder) -> WIPOffset<fb::TxnArgs<'static>> {
         let Addition {
@@ -176,5 +141,67 @@ impl<'a> TxnArgs<'a> {
             limit: range.limit,
         };
         fb::TxnArgs::create(builder, &args)
+    }
+}
+
+/// The fields of the arguments' table.
+pub(crate) struct ArgsFields<'a> {
+    ttl_ms: u64,
+    keep_ttl: bool,
+    delta: i64,
+    min: i64,
+    max: i64,
+    range: KeyRange<'a>,
+}
+
+impl<'a> ArgsFields<'a> {
+    #[inline]
+    pub(crate) fn read(args: &Table<'a>) -> Option<Self> {
+        let number = |slot, absent: i64| {
+            let bytes = args.scalar_or(slot, absent.to_le_bytes());
+            bytes.map(i64::from_le_bytes)
+        };
+        Some(Self {
+            ttl_ms: u64::from_le_bytes(args.scalar(fb::TxnArgs::VT_TTL_MS)?),
+            keep_ttl: args.scalar(fb::TxnArgs::VT_KEEP_TTL)? != [0],
+            delta: number(fb::TxnArgs::VT_DELTA, 0)?,
+            min: number(fb::TxnArgs::VT_MIN, i64::MIN)?,
+            max: number(fb::TxnArgs::VT_MAX, i64::MAX)?,
+            range: KeyRange {
+                start: args.vector(fb::TxnArgs::VT_START)?,
+                end: args.vector(fb::TxnArgs::VT_END)?,
+                reverse: args.scalar(fb::TxnArgs::VT_REVERSE)? != [0],
+                limit: u64::from_le_bytes(args.scalar(fb::TxnArgs::VT_LIMIT)?),
+            },
+        })
+    }
+
+    pub(crate) fn vector_bytes(&self) -> usize {
+        self.range.start.len() + self.range.end.len()
+    }
+
+    /// The arguments of a verb that [has some](TxnVerb::has_args), if they are valid for it and its key.
+    #[inline]
+    pub(crate) fn check(&self, verb: TxnVerb, key: &[u8]) -> Result<TxnArgs<'a>, WireError> {
+        let ttl = Ttl::read(self)?;
+        match verb {
+            TxnVerb::GetRange => self.range.check().map(|()| TxnArgs::Range(self.range)),
+            TxnVerb::Add => Ok(TxnArgs::Add(Addition {
+                delta: self.delta,
+                min: self.min,
+                max: self.max,
+                ttl,
+            })),
+            TxnVerb::Append => {
+                let key_bytes = key.len() + limits::SEQUENCE_SUFFIX_BYTES;
+                codec::at_most("appended key", key_bytes, limits::KEY_BYTES_MAX)?;
+                Ok(TxnArgs::Ttl(ttl))
+            }
+            TxnVerb::Expire if ttl == Ttl::Keep => {
+                let why = "Expire cannot keep a TTL; give a duration, or 0 to remove it";
+                Err(codec::malformed(WHAT, why))
+            }
+            _ => Ok(TxnArgs::Ttl(ttl)),
+        }
     }
 }
