@@ -108,6 +108,7 @@ pub struct Ring {
     idle_waker: RefCell<Option<Waker>>,
     idle_count: Cell<u64>,
     is_busy: Cell<bool>,
+    has_completed: Cell<bool>,
 }
 
 impl Ring {
@@ -162,6 +163,7 @@ impl Ring {
             idle_waker: RefCell::default(),
             idle_count: Cell::new(0),
             is_busy: Cell::new(false),
+            has_completed: Cell::new(false),
         })
     }
 
@@ -353,6 +355,7 @@ impl Ring {
             self.log_done_at.set(before.unwrap_or(now));
             self.wake_log();
         }
+        self.has_completed.update(|before| before || count > 0);
         Ok(count)
     }
 
@@ -371,6 +374,7 @@ impl Ring {
             count += 1;
             self.complete_log_call(&done);
         }
+        self.has_completed.update(|before| before || count > 0);
         Ok(count)
     }
 
@@ -419,6 +423,11 @@ impl Ring {
     /// Whether [`Self::mark_busy`] was called since the last call of this.
     pub fn take_busy(&self) -> bool {
         self.is_busy.take()
+    }
+
+    /// Whether anything has completed since the last call of this.
+    pub fn take_completed(&self) -> bool {
+        self.has_completed.take()
     }
 
     /// Ready when the executor has become idle since `idle_count` was last set; sets it.

@@ -6,7 +6,7 @@
 //! ```text
 //!            ┌────────────── something is under way: let every task run ◄───────────┐
 //!            ▼                                                                      │
-//!   nothing left to run ── busy a moment ago? ─ yes ► sleep in the ring, briefly ───┤ completions
+//!   nothing left to run ── I/O a moment ago? ── yes ► sleep in the ring, briefly ───┤ completions
 //!                                 │                                                 │
 //!                                 no (or nothing came) ► sleep in glommio ──────────┘ event, timer
 //! ```
@@ -172,7 +172,13 @@ impl Driver {
             let timeout = linger::timeout(boottime_ns());
             self.bell.asleep.store(true, Ordering::SeqCst);
             if !self.poll_bell() && !fallback::has_ready_tasks() {
-                match self.ring.wait(Some(timeout)) {
+                // After a timer alone, no further event is likely.
+                let came = if self.ring.take_completed() {
+                    self.ring.wait(Some(timeout))
+                } else {
+                    Ok(0)
+                };
+                match came {
                     Ok(0) => sleep_until_busy(&self.ring).await,
                     Ok(_) => {}
                     Err(error) => {

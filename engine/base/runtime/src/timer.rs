@@ -2,18 +2,35 @@
 
 use std::{
     pin::Pin,
+    sync::LazyLock,
     task::{Context, Poll},
     time::{Duration, Instant},
 };
 
 use pin_project_lite::pin_project;
 
-use crate::executor::fallback;
+use crate::{clock::boottime_ns, executor::fallback};
 
 /// Waits for `duration`, counted from the first poll. A zero duration does not wait at all.
 #[inline]
 pub fn sleep(duration: Duration) -> Sleep {
     Sleep(State::New(duration))
+}
+
+/// Waits until the next multiple of `period` on a clock of the whole process, which may be soon.
+///
+/// Use it in loops that run on an idle agent. Their wake-ups then coincide, and a wake-up costs more than such a loop's work.
+pub fn sleep_aligned(period: Duration) -> Sleep {
+    let now_ns = boottime_ns();
+    sleep(period - Duration::from_nanos(now_ns - aligned_ns(now_ns, period)))
+}
+
+/// The last moment up to `now_ns` at which a [`sleep_aligned`] of `period` would end, on the clock of [`boottime_ns`].
+pub fn aligned_ns(now_ns: u64, period: Duration) -> u64 {
+    // Not the clock's own zero, or the servers of one host would time out together in elections.
+    static ORIGIN_NS: LazyLock<u64> = LazyLock::new(boottime_ns);
+    let past_ns = now_ns.saturating_sub(*ORIGIN_NS) % period.as_nanos() as u64;
+    now_ns - past_ns
 }
 
 /// The future of [`sleep`].
@@ -98,6 +115,18 @@ mod tests {
             assert_eq!(timeout_at(begun, pending::<()>()).await, None);
             let long = Duration::from_secs(3600);
             assert_eq!(timeout(long, sleep(SHORT)).await, Some(()));
+        });
+    }
+
+    #[test]
+    fn aligned_sleeps_end_in_the_next_period_and_share_their_moments() {
+        block_on(async {
+            sleep_aligned(SHORT).await;
+            let before_ns = aligned_ns(boottime_ns(), SHORT);
+            sleep_aligned(SHORT).await;
+            assert!(aligned_ns(boottime_ns(), SHORT) > before_ns);
+            let long_ns = aligned_ns(boottime_ns(), 10 * SHORT);
+            assert_eq!(aligned_ns(long_ns, SHORT), long_ns);
         });
     }
 

@@ -69,12 +69,8 @@ impl TickFeeder {
     /// How many ticks to feed now.
     pub fn due(&mut self, now_ns: u64) -> u64 {
         let ticks = now_ns.saturating_sub(self.last_ns) / self.tick_ns;
-        if ticks > self.gap_ticks_max {
-            self.last_ns = now_ns;
-            return 1;
-        }
         self.last_ns += ticks * self.tick_ns;
-        ticks
+        if ticks > self.gap_ticks_max { 1 } else { ticks }
     }
 
     /// When the next tick is due.

@@ -14,7 +14,7 @@ use wire::{ReadMode, ShardId};
 use crate::{
     event::{Effects, Event, Notice, Request},
     scrub::{ScrubConfig, ScrubStats, Scrubber},
-    shard::{Shard, Share},
+    shard::{QUIET_TICKS, Shard, Share},
     snapshots::Snapshots,
     space::{LogRoom, budget::Usage},
     work::{TURN_UNITS_MAX, TurnBudget, WorkKind},
@@ -59,9 +59,9 @@ struct FullLog {
 /// 3. If [`Effects::fatal`] is set, stop the server. Otherwise send the messages, submit the log and file operations,
 ///    and deliver the answers in the [`Effects`].
 ///
-/// A turn is also due without any event: once in each tick, at [`next_deadline_ns`](Self::next_deadline_ns), and
-/// whenever the last turn has set [`Effects::again`]. To stop, the driver passes [`Event::Shutdown`] and runs turns
-/// until [`is_shut_down`](Self::is_shut_down).
+/// A turn is also due without any event: once in each tick, or in two while the core [is quiet](Self::is_quiet), at
+/// [`next_deadline_ns`](Self::next_deadline_ns), and whenever the last turn has set [`Effects::again`]. To stop, the driver
+/// passes [`Event::Shutdown`] and runs turns until [`is_shut_down`](Self::is_shut_down).
 ///
 /// # The order within a turn
 ///
@@ -580,6 +580,17 @@ impl Core {
             .chain(reads)
             .chain(self.next_campaign_ns())
             .min()
+    }
+
+    /// Whether only heartbeats depend on the next tick, so that its turn may be left out. The next turn feeds both ticks.
+    pub fn is_quiet(&self) -> bool {
+        let scrubber = self.scrubber.as_ref();
+        let soon_ns = self.now_ns + QUIET_TICKS * self.config.tick_ns;
+        scrubber.is_none_or(|scrubber| scrubber.rests_until(soon_ns))
+            && self
+                .shards
+                .values()
+                .all(|shard| shard.is_quiet(self.now_ns))
     }
 
     /// When a follower that has lost its leader next asks for pre-votes, ns.

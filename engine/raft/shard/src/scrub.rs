@@ -63,6 +63,11 @@ impl Scrubber {
         }
     }
 
+    /// Whether it has nothing to read or repair before `until_ns`.
+    pub fn rests_until(&self, until_ns: u64) -> bool {
+        self.due_ns >= until_ns && self.stats.repaired == self.stats.damaged
+    }
+
     /// Issues the next read if it is due. Time up to `catch_up_ns` that passed without a turn is made up for.
     #[inline]
     pub fn read(

@@ -119,7 +119,7 @@ pub struct Shard {
     output: Output,
     outcomes: Vec<Outcome>,
     digests: Digests,
-    /// Counts turns, to space out the checks for rows to free.
+    /// Turns since the last check for rows to free. A tick makes the next one due.
     turns: u8,
     /// Whether rows remained to be freed at the last such check.
     releases: bool,
@@ -138,6 +138,9 @@ pub struct Shard {
     #[cfg(debug_assertions)]
     last_check: invariants::LastCheck,
 }
+
+/// The age of a quiet shard's state is below so many ticks: two heartbeats. An election timeout is far longer.
+pub(crate) const QUIET_TICKS: u64 = 4;
 
 /// Most reads of old entries under way for lagging followers of one shard.
 pub const ENTRY_READS_IN_FLIGHT_MAX: usize = 8;
@@ -219,6 +222,14 @@ impl Shard {
         self.proposals.len() + reads + self.proposers.len() + self.admission.deferred.len()
     }
 
+    /// Whether its state is current, and no request, snapshot transfer or replaced state waits for ticks.
+    pub(crate) fn is_quiet(&self, now_ns: u64) -> bool {
+        self.age.age_ns(now_ns) < QUIET_TICKS * self.replica.tick_ns()
+            && self.waiting() == 0
+            && !self.snapshots.keeps_log()
+            && !self.fsm.store().has_leftovers()
+    }
+
     /// Counters of the `default` and `consistent` reads that this server has received as a follower.
     pub fn follower_read_stats(&self) -> FollowerReadStats {
         self.follower_reads.stats()
@@ -263,6 +274,7 @@ impl Shard {
         let receives_snapshot = self.snapshots.is_receiving_any() && !disk_stalled;
         self.age.tick(now_ns, &self.replica, receives_snapshot);
         self.membership.count_ticks(ticks);
+        self.turns = TURNS_WITHOUT_RELEASE;
     }
 
     /// Tells the followers of a new commit index. Call it when the executor is idle, so that no append would carry it.
@@ -598,10 +610,11 @@ impl Shard {
 
     /// Frees a slice of the rows that nothing refers to any longer, if the turn's budget allows.
     fn release_rows(&mut self, effects: &mut Effects) {
-        self.turns = self.turns.wrapping_add(1);
-        if !self.releases && !self.turns.is_multiple_of(TURNS_WITHOUT_RELEASE) {
+        self.turns += 1;
+        if !self.releases && self.turns < TURNS_WITHOUT_RELEASE {
             return;
         }
+        self.turns = 0;
         if self.fsm.store().has_leftovers() {
             // A state that a snapshot or a restore has replaced cannot be freed while a view still reads it. So it is
             // not charged to the budget, and asks for no further turns.

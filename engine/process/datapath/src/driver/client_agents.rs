@@ -34,7 +34,7 @@ use curia_runtime::{
     log_throttle::{LogThrottle, left_out},
     reactor::let_others_run,
     security::order::BACKLOG_AFTER,
-    timer::{self, sleep},
+    timer::{self, sleep_aligned},
 };
 use curia_shard::OLD_AFTER_NS;
 use futures_channel::{mpsc, oneshot};
@@ -212,7 +212,7 @@ impl ClientAgents {
     pub async fn follow_restores(&self, sync_own: impl Fn()) {
         let mut syncs = RestoreSyncs::default();
         loop {
-            sleep(TICK).await;
+            sleep_aligned(TICK).await;
             let restore = self.event_loop.inspect(|core| {
                 let tables = core.shard(SYSTEM)?.fsm().store().tables();
                 Some(restore::completed_index(tables))
@@ -234,7 +234,7 @@ impl ClientAgents {
     async fn report(&self) {
         let mut last = Instant::now();
         loop {
-            sleep(TICK).await;
+            sleep_aligned(TICK).await;
             let passed = std::mem::replace(&mut last, Instant::now()).elapsed();
             (self.claims.borrow_mut()).retain(|_, decide| !decide.is_canceled());
             if self.event_loop.peers.greeter().security.take_backlog() {

@@ -6,7 +6,7 @@
 use std::{io, path::PathBuf, rc::Rc, time::Duration};
 
 use curia_io::{Dir, Disk};
-use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
+use curia_runtime::{timer::sleep_aligned, worker_thread::WorkerThread};
 use curia_shard::Event;
 use curia_snapshot::names::{SnapshotName, TEMPORARY_SUFFIX};
 use wire::ShardId;
@@ -52,7 +52,7 @@ impl DiskSpace {
             let worker = WorkerThread::new("curia-space");
             let mut interval = INTERVAL;
             loop {
-                sleep(interval).await;
+                sleep_aligned(interval).await;
                 let files = self.clone();
                 if let Ok(Ok((free, usable))) = worker.run(move || files.measure()).await {
                     publish(&event_loop, free, usable);

@@ -21,7 +21,7 @@ use curia_runtime::{
     clock::boottime_ns,
     pacing::{ShardTurn, describe_shard_work},
     shares::{self, Limit},
-    timer::{self, sleep},
+    timer::{self, sleep_aligned},
 };
 use curia_shard::{Core, Effects, Event, Notice};
 use futures_channel::oneshot;
@@ -141,7 +141,7 @@ impl EventLoop {
         }
     }
 
-    /// Reads the core after its next turn, which follows within a tick. `read` must be brief.
+    /// Reads the core after its next turn, which follows within two ticks. `read` must be brief.
     pub async fn inspect<T: 'static>(&self, read: impl FnOnce(&Core) -> T + 'static) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
         let inspection = move |core: &Core| drop(sender.send(read(core)));
@@ -373,11 +373,18 @@ fn entry_count(core: &Core) -> u64 {
     last_indexes.fold(0, u64::saturating_add)
 }
 
+/// How often a [quiet](Core::is_quiet) core has a turn, unless its ticks are longer. It is the shortest interval of heartbeats.
+const QUIET_TURN_INTERVAL: Duration = Duration::from_millis(100);
+
 async fn tick_forever(event_loop: Rc<EventLoop>, tick: Duration) {
-    // An executor's first timer is late by milliseconds, so this one absorbs that delay.
+    let mut interval = tick;
     loop {
-        sleep(tick).await;
+        sleep_aligned(interval).await;
         event_loop.post(Event::Wake);
+        interval = match event_loop.inspect(Core::is_quiet).await {
+            Some(true) => tick.max(QUIET_TURN_INTERVAL),
+            _ => tick,
+        };
     }
 }
 

@@ -18,7 +18,7 @@ use curia_membership::{
     },
     survey::Topic,
 };
-use curia_runtime::timer::sleep;
+use curia_runtime::timer::{sleep, sleep_aligned};
 use curia_shard::AGE_UNKNOWN_NS;
 use futures_lite::future::zip;
 use wire::ShardId;
@@ -57,7 +57,9 @@ impl Router {
         let mut begun = Instant::now();
         let mut silent = BTreeSet::new();
         loop {
-            sleep(SAMPLE_INTERVAL.saturating_sub(begun.elapsed())).await;
+            if begun.elapsed() < SAMPLE_INTERVAL {
+                sleep_aligned(SAMPLE_INTERVAL).await;
+            }
             begun = Instant::now();
             let pings = self.ask_some(|id| silent.contains(&id), Topic::Ping, SURVEY_TIMEOUT);
             let (probes, pings) = zip(self.ask_others(Topic::Probe, SURVEY_TIMEOUT), pings).await;

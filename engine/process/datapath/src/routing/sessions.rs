@@ -12,7 +12,7 @@ use curia_fsm::{
     },
 };
 use curia_gateway::{AnswerBody, session_outbox::delivered};
-use curia_runtime::timer::sleep;
+use curia_runtime::timer::{sleep, sleep_aligned};
 use curia_shard::{
     Request,
     leader_tasks::outbox::{Call, CallOutcome, OutboxSender},
@@ -64,11 +64,11 @@ impl Router {
                 let sender = Rc::new(RefCell::new(Some(sender)));
                 self.start_calls(&sender);
                 while self.epoch_to_send_in() == Some(epoch) {
-                    sleep(POLL).await;
+                    sleep_aligned(POLL).await;
                 }
                 sender.take();
             }
-            sleep(POLL).await;
+            sleep_aligned(POLL).await;
         }
     }
 

@@ -14,7 +14,7 @@ use curia_runtime::{
     cpu_usage::Sample,
     fd_limit::Descriptor,
     stream::{Detached, Stream},
-    timer::sleep,
+    timer::sleep_aligned,
     worker_thread::WorkerThread,
 };
 use socket2::Socket;
@@ -135,7 +135,7 @@ impl Executor {
         }
         let mut last = Sample::take(false);
         loop {
-            sleep(BALANCE_INTERVAL).await;
+            sleep_aligned(BALANCE_INTERVAL).await;
             let now = Sample::take(fronts.is_busy(own, Sample::take(false).since(&last)));
             let (to, count) = fronts.balance(own, now.since(&last)).unwrap_or((own, 0));
             self.shed_to.set(to);

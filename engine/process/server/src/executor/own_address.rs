@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use curia_runtime::timer::sleep;
+use curia_runtime::timer::sleep_aligned;
 
 use super::Executor;
 
@@ -40,7 +40,7 @@ impl Executor {
         let agent = self.calls.agent().expect("the agent starts first");
         let mut failures = 0_u64;
         loop {
-            sleep(TEST_INTERVAL).await;
+            sleep_aligned(TEST_INTERVAL).await;
             let was_lost = failures >= 2;
             failures = match is_local(ip) {
                 Some(true) => 0,

@@ -21,7 +21,7 @@ use curia_gateway::{
 };
 use curia_http::management_token;
 use curia_query::{AclQuery, RecordQuery, acl::Duties};
-use curia_runtime::timer::sleep;
+use curia_runtime::timer::sleep_aligned;
 use curia_state::records::{AclPolicy, AclToken};
 use wire::ReadMode;
 
@@ -38,7 +38,7 @@ pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() 
     let info = gateway.info();
     loop {
         while !info.has_acls() {
-            sleep(POLL).await;
+            sleep_aligned(POLL).await;
         }
         if !is_registered {
             let registered = gateway.record(initial::registration(secret).encode()).await;
@@ -48,7 +48,7 @@ pub(crate) async fn keep(gateway: Router, options: AclOptions, leads: impl Fn() 
         if settled && !has_warned {
             has_warned = warn_if_deleted(&gateway, secret).await;
         }
-        sleep(if settled { POLL } else { INITIAL_POLL }).await;
+        sleep_aligned(if settled { POLL } else { INITIAL_POLL }).await;
     }
 }
 

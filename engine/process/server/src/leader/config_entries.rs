@@ -14,7 +14,7 @@ use curia_fsm::{
 };
 use curia_gateway::{ClusterRequests, ServerRequests, auth::ask};
 use curia_query::{ConfigQuery, RecordQuery};
-use curia_runtime::timer::sleep;
+use curia_runtime::timer::sleep_aligned;
 use curia_state::records::ConfigEntry;
 use serde_json::Value;
 use wire::{Failure, FailureKind, ReadMode};
@@ -40,7 +40,7 @@ pub(crate) async fn keep(
         } else if made != entries && write_missing(&gateway, &entries).await.is_ok() {
             made.clone_from(&entries);
         }
-        sleep(if made == entries { POLL } else { INITIAL_POLL }).await;
+        sleep_aligned(if made == entries { POLL } else { INITIAL_POLL }).await;
     }
 }
 

@@ -14,7 +14,7 @@ use curia_fsm::restore::piecewise::{self, StagedStep};
 use curia_gateway::{
     ClusterView, ServerRequests, restores::replication_state, watermark::position,
 };
-use curia_runtime::timer::sleep;
+use curia_runtime::timer::sleep_aligned;
 use curia_shard::{Core, Event};
 use wire::{Failure, FailureKind, ReadMode, ShardId};
 
@@ -34,7 +34,7 @@ pub(crate) async fn finish(router: Router, event_loop: Rc<EventLoop>, last: Shar
     let mut previous = Vec::new();
     let mut refused = Vec::new();
     loop {
-        sleep(POLL).await;
+        sleep_aligned(POLL).await;
         let Some(mut staged) = event_loop.inspect(staged_on_leaders).await else {
             return;
         };

@@ -16,7 +16,7 @@ use curia_config::acl::MODE_FILE;
 use curia_fsm::acl::mode::ModeRecord;
 use curia_gateway::auth::ReplicatedMode;
 use curia_io::{Dir, replace_file};
-use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
+use curia_runtime::{timer::sleep_aligned, worker_thread::WorkerThread};
 use curia_state::AclMode;
 
 use super::error::StartError;
@@ -77,7 +77,7 @@ impl ModeFile {
     pub(crate) async fn keep(self: Rc<Self>) {
         loop {
             self.update().await;
-            sleep(POLL_INTERVAL).await;
+            sleep_aligned(POLL_INTERVAL).await;
         }
     }
 

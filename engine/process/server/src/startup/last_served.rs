@@ -19,7 +19,7 @@ use curia_cluster::identity::log_path;
 use curia_datapath::{driver::status::StatusCache, transport::greeter::SharedDirectory};
 use curia_io::private::FILE_MODE;
 use curia_membership::clients::StaleReads;
-use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
+use curia_runtime::{timer::sleep_aligned, worker_thread::WorkerThread};
 use curia_shard::AGE_UNKNOWN_NS;
 use wire::ShardId;
 
@@ -89,7 +89,7 @@ impl LastServed {
         let mut is_marked_outdated = false;
         let mut next_update = Instant::now();
         loop {
-            sleep(POLL_INTERVAL).await;
+            sleep_aligned(POLL_INTERVAL).await;
             if directory.is_outdated() {
                 if !std::mem::replace(&mut is_marked_outdated, true) {
                     self.store(OUTDATED).await;

@@ -9,7 +9,7 @@ use std::{
 
 use curia_budget::Budget;
 use curia_config::{AgentConfig, WATCH_HISTORY_BYTES_MIN};
-use curia_runtime::{memory::limit_bytes, timer::sleep, worker_thread::WorkerThread};
+use curia_runtime::{memory::limit_bytes, timer::sleep_aligned, worker_thread::WorkerThread};
 use curia_shard::{Core, Enforcement, ServerMemory, budget_bytes};
 use curia_state::HISTORY_BYTES_DEFAULT;
 use rustix::thread::transparent_huge_pages_are_disabled;
@@ -215,7 +215,7 @@ async fn follow(memory: Arc<ServerMemory>, marker: PathBuf) {
                 }
             }
         }
-        sleep(INTERVAL).await;
+        sleep_aligned(INTERVAL).await;
         if let Ok(Some(bytes)) = worker.run(limit_bytes).await {
             memory.set_limit_bytes(bytes);
         }

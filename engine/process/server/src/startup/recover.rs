@@ -276,7 +276,9 @@ impl Opened {
         }
         let origin = origin::path(&place.path, self.index);
         super::copied::check(origin, &mut members, reach.event_loop);
-        let mut core = Core::new(core_config, log, members, boottime_ns());
+        // Its ticks are then due just when the event loop wakes.
+        let begun_ns = timer::aligned_ns(boottime_ns(), tick(config));
+        let mut core = Core::new(core_config, log, members, begun_ns);
         if place.last_served.is_recent() {
             core.allow_replayed_reads();
         }

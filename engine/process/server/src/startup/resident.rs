@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
+use curia_runtime::{timer::sleep_aligned, worker_thread::WorkerThread};
 use curia_shard::ServerMemory;
 
 /// The time between two samples while the process takes less than half of its limit.
@@ -43,7 +43,7 @@ pub(super) async fn sample(memory: Arc<ServerMemory>) {
             memory.set_resident_bytes(bytes);
         }
         let is_near = resident.is_some_and(|bytes| (1..=2 * bytes).contains(&memory.limit_bytes()));
-        sleep(if is_near { SHORT_INTERVAL } else { INTERVAL }).await;
+        sleep_aligned(if is_near { SHORT_INTERVAL } else { INTERVAL }).await;
     }
 }
 

@@ -28,7 +28,7 @@ use curia_membership::{
 use curia_runtime::{
     log_throttle::LogThrottle,
     resolve::resolve,
-    timer::{self, sleep},
+    timer::{self, sleep, sleep_aligned},
     worker_thread::WorkerThread,
 };
 use wire::{Failure, FailureKind, Hello, limits};
@@ -90,7 +90,7 @@ impl Prober {
         let (state, disk) = (&self.state, WorkerThread::new("curia-wan-file"));
         let (mut saved, mut saved_at) = (pool_file::content(state), Instant::now());
         loop {
-            sleep(TICK).await;
+            sleep_aligned(TICK).await;
             (state.pool()).reap(state.now(), state.options.reconnect_timeout);
             self.start_due_probes();
             if saved_at.elapsed() < PROBE_INTERVAL {

@@ -15,7 +15,11 @@ use curia_datapath::routing::router::Router;
 use curia_fsm::replication::{Kind, Replication, Source, plan};
 use curia_gateway::{ServerRequests, auth::AccessState};
 use curia_link::wan::{ReplicationStatus, Wan};
-use curia_runtime::{log_throttle::LogThrottle, owned_task::OwnedTask, timer::sleep};
+use curia_runtime::{
+    log_throttle::LogThrottle,
+    owned_task::OwnedTask,
+    timer::{sleep, sleep_aligned},
+};
 use futures_lite::FutureExt;
 use wire::{Failure, FailureKind, ReadMode};
 
@@ -40,7 +44,7 @@ pub(crate) async fn keep(router: Router, leads: impl Fn() -> bool) {
     });
     let until = async |wanted: bool| {
         while leads() != wanted {
-            sleep(PAUSE).await;
+            sleep_aligned(PAUSE).await;
         }
     };
     loop {
@@ -133,7 +137,7 @@ impl Replicator {
             .map(|kind| OwnedTask::spawn(Rc::clone(self).follow(source.clone(), *kind)))
             .collect();
         while self.is_current(&source, last_restore).await {
-            sleep(PAUSE).await;
+            sleep_aligned(PAUSE).await;
         }
         state.replication().is_running = false;
     }

@@ -46,7 +46,7 @@ impl Snapshots {
     }
 
     /// Whether a follower needs the log after the newest snapshot, for a transfer under way or one that may resume.
-    pub(super) fn keeps_log(&self) -> bool {
+    pub(crate) fn keeps_log(&self) -> bool {
         !self.serving.is_empty() || !self.awaited.is_empty()
     }
 

@@ -6,7 +6,7 @@ use curia_membership::{
     clients::{Liveness, Scan, TICK, Timeouts, Verdict, backoff::BackoffPolicy},
     events::{EventKind, Occurrence},
 };
-use curia_runtime::{clock::unix_time, reactor::let_others_run, timer::sleep};
+use curia_runtime::{clock::unix_time, reactor::let_others_run, timer::sleep_aligned};
 use curia_shard::Request;
 
 use super::{ClientAgents, SYSTEM};
@@ -46,7 +46,9 @@ impl ClientAgents {
                 slice = self.as_leader(Liveness::next_slice).flatten();
             }
             self.log_attaching(&mut attaching_since);
-            sleep(TICK.saturating_sub(last.elapsed())).await;
+            if last.elapsed() < TICK {
+                sleep_aligned(TICK).await;
+            }
         }
     }
 
