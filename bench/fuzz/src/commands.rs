@@ -14,7 +14,7 @@ use curia_fsm::{
     config::{ConfigRequest, ConfigVerb},
     queries::{QueryRequest, QueryVerb},
     records::RecordOp,
-    sessions::{SessionRequest, SessionVerb, Tick},
+    sessions::{Renewals, SessionRequest, SessionVerb, Tick},
     tombstones::Reap,
     txn_catalog::{KvOp, MixedOp, MixedTxn},
 };
@@ -131,6 +131,9 @@ pub fn record(feed: &mut Feed<'_>, before: u64) -> RecordOp {
             node: feed.name(),
             service_id: feed.name(),
             check_id: feed.name(),
+        }),
+        5 if feed.below(2) == 0 => RecordOp::Renewals(Renewals {
+            ids: feed.several(3, |feed| session(feed).id),
         }),
         5..9 => RecordOp::Session(SessionRequest {
             op: feed.pick(&[

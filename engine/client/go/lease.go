@@ -123,6 +123,7 @@ func (l *lease) extend(p proof, at time.Time) {
 	l.update(func() {
 		if until := at.Add(l.length); until.After(l.terms[p].until) {
 			l.terms[p] = term{until: until}
+			l.timer.Reset(l.remaining()) // cheaper than its wake-up
 		}
 	})
 }

@@ -3,6 +3,8 @@ package curia
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -34,12 +36,13 @@ func TestLockNeedsReadsOfItsKey(t *testing.T) {
 }
 
 // The agent answers no renewal before it has them all.
-func TestRenewalsAreDueTogetherAndPipelined(t *testing.T) {
+func TestRenewalsShareRequestsUntilOneFails(t *testing.T) {
 	client, agent, _ := dialMock(t, Config{})
-	const sessions = 20
+	schedule := &client.sessions.schedule
 	var conn *mockConn
 	var all []*Session
-	for range sessions {
+	var ids []string
+	for range wire.RenewedAtOnceMax + 2 {
 		created := async(func() error {
 			s, err := client.NewSession(t.Context(), SessionOptions{TTL: time.Hour})
 			all = append(all, s)
@@ -52,28 +55,41 @@ func TestRenewalsAreDueTogetherAndPipelined(t *testing.T) {
 		if err := receive(t, created); err != nil {
 			t.Fatal(err)
 		}
+		ids = append(ids, all[len(all)-1].id)
 	}
 	// An hour counts as a minute, and a third of that is the interval.
 	for _, age := range []time.Duration{0, 7 * time.Second, 19 * time.Second} {
-		due := all[0].renewer.due(client.sessions.opened.Add(age))
-		if got := due.Sub(client.sessions.opened); got != 20*time.Second {
-			t.Errorf("a session of the age %v is due at %v", age, got)
+		if got := schedule.after(schedule.opened.Add(age), all[0].lease.length); got.since != 20*time.Second {
+			t.Errorf("a session of the age %v is due at %v", age, got.since)
 		}
 	}
-	for _, s := range all {
-		s.renewer.timer.Reset(0)
-	}
-	var ids []uint64
-	for range sessions {
-		ids = append(ids, conn.expect(wire.KindPropose).ID)
-	}
-	for _, id := range ids {
-		conn.reply(id, wire.Reply{Body: wire.BodyWritten})
-	}
-	for _, s := range all {
-		if receive(t, s.Context().Done()); !errors.Is(context.Cause(s.Context()), ErrSessionLost) {
-			t.Errorf("got the cause %v", context.Cause(s.Context()))
+	// answer reads a renewal for each group of IDs, in any order, and then answers them.
+	answer := func(groups [][]string, isOK ...bool) {
+		got := map[string]uint64{}
+		for range groups {
+			request := conn.expect(wire.KindPropose)
+			got[request.payload] = request.ID
 		}
+		for i, group := range groups {
+			id, ok := got[string(wire.RenewSessions(group...).AppendFrame(nil, 0, wire.Placement{})[32:])]
+			if !ok {
+				t.Fatalf("no request renews %v", group)
+			}
+			conn.reply(id, wire.Reply{Body: wire.BodyWritten, OK: isOK[i]})
+		}
+	}
+	for _, at := range slices.Collect(maps.Keys(schedule.due)) {
+		schedule.renew(at)
+	}
+	const full = wire.RenewedAtOnceMax
+	answer([][]string{ids[:full], ids[full:]}, true, false)
+	answer([][]string{ids[full : full+1], ids[full+1:]}, true, false)
+	ended := all[full+1].Context()
+	if receive(t, ended.Done()); !errors.Is(context.Cause(ended), ErrSessionLost) {
+		t.Errorf("got the cause %v", context.Cause(ended))
+	}
+	if left := running(all); len(left) != full+1 {
+		t.Errorf("%d sessions are left", len(left))
 	}
 }
 

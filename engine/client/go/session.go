@@ -73,7 +73,6 @@ type Session struct {
 	client  *Client
 	id      string
 	lease   *lease
-	renewer renewer
 	destroy func() error // acts once
 }
 
@@ -125,7 +124,7 @@ func (c *Client) createSession(ctx context.Context, o SessionOptions) (*Session,
 		switch {
 		case err == nil:
 			s.lease = newLease(c.pool.ctx, sent, min(settings.TTL, lockDelayMax))
-			s.renewer.start(s, sent)
+			c.sessions.schedule.add(sent, s)
 			return s, nil
 		case errors.Is(err, ErrOutcomeUnknown):
 			go s.destroy()

@@ -15,17 +15,20 @@ import (
 // and can leave a slow agent early.
 type sessionLane struct {
 	lane     func() *lane
-	opened   time.Time
+	schedule renewalSchedule
 	renewals atomic.Uint64 // that were answered
 	turns    turns
 }
 
 func newSessionLane(p *pool) *sessionLane {
-	return &sessionLane{opened: time.Now(), lane: sync.OnceValue(func() *lane {
-		l := newLane(p, p.lanes[0].hello) // that of shard 0, which has the sessions
-		p.share(l)
-		return l
-	})}
+	return &sessionLane{
+		schedule: renewalSchedule{opened: time.Now(), due: map[renewalTime][]*Session{}},
+		lane: sync.OnceValue(func() *lane {
+			l := newLane(p, p.lanes[0].hello) // that of shard 0, which has the sessions
+			p.share(l)
+			return l
+		}),
+	}
 }
 
 // leaveAgent moves the lane to the next agent, if it still uses the connection

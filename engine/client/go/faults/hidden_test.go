@@ -85,7 +85,7 @@ func TestLostPermissionIsNoEmptyPrefix(t *testing.T) {
 	check(false)
 	must(t, server.Request(http.MethodDelete, "/v1/acl/policy/"+policy.ID, "", nil))
 	check(true)
-	// As in release 0.9, a prefix that the token has never seen is empty.
+	// A prefix that the token has never seen is empty.
 	_, err := client.List(ctx, "jobs")
 	must(t, err)
 	_, err = anonymous.List(ctx, "job")

@@ -9,6 +9,7 @@ import (
 	"iter"
 	"net"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -64,6 +65,26 @@ func TestLockOutlivesItsServer(t *testing.T) {
 	must(t, cluster[0].Process().Signal(syscall.SIGSTOP))
 	wantHeld(t, dial(t, curia.Config{}, cluster[1:]...), lock, ttl+time.Second)
 	must(t, lock.Unlock())
+}
+
+// Level 9 refuses a renewal of several sessions.
+func TestSessionsThatShareARenewalEndAlone(t *testing.T) {
+	for _, level := range []string{"9", "10"} {
+		t.Run(level, func(t *testing.T) {
+			t.Parallel()
+			cluster := startCluster(t, 1, shortTTLs, "-node-meta=curia-hold-feature-level:"+level)
+			ctx, client := testContext(t), dial(t, curia.Config{}, startClientAgent(t, cluster))
+			destroyed, err := client.NewSession(ctx, short)
+			must(t, err)
+			first, second := takeLock(t, client, "a/first", short), takeLock(t, client, "a/second", short)
+			must(t, cluster[0].Request(http.MethodPut, "/v1/session/destroy/"+destroyed.ID(), "", nil))
+			if loss := lossOf(t, destroyed.Context()); !strings.Contains(loss.Error(), "destroyed") {
+				t.Errorf("got the cause %v", loss)
+			}
+			wantHeld(t, client, first, short.TTL)
+			wantHeld(t, client, second, 0)
+		})
+	}
 }
 
 func TestLocksInAnOutage(t *testing.T) {

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use curia_state::Txn;
-use wire::{Command, Index, Term, WireError};
+use curia_state::{Txn, index::Keys};
+use wire::{Command, Index, Term, TxnVerb, WireError};
 
-use crate::sessions::renewal::renewed_id;
+use crate::{sessions::renewal::renewed_id, txn_writes::usual_suffix};
 
 /// An entry and its command; `None` for an entry without one.
 pub(crate) type Decoded<'a> = (Index, Term, Result<Option<Command<'a>>, WireError>);
@@ -19,8 +19,15 @@ pub(crate) fn prefetch<'k>(txn: &Txn<'_>, keys: impl Iterator<Item = &'k [u8]>) 
     with_group(keys, |keys| txn.prefetch_keys(keys));
 }
 
+/// The same for sessions. An id in lower case is the start of its primary key, which suffices for a hint.
 #[inline]
-fn with_group<'k>(keys: impl Iterator<Item = &'k [u8]>, prefetch: impl FnOnce(&[&[u8]])) {
+pub(crate) fn prefetch_sessions<'k>(txn: &Txn<'_>, ids: impl Iterator<Item = &'k [u8]>) {
+    with_group(ids, |ids| txn.tables().sessions.prefetch_from_tree(ids));
+}
+
+/// Returns the number of keys in the group.
+#[inline]
+fn with_group<'k>(keys: impl Iterator<Item = &'k [u8]>, prefetch: impl FnOnce(&[&[u8]])) -> usize {
     let (mut group, mut count) = ([&[][..]; GROUP_KEYS], 0);
     for key in keys.take(GROUP_KEYS) {
         group[count] = key;
@@ -30,6 +37,7 @@ fn with_group<'k>(keys: impl Iterator<Item = &'k [u8]>, prefetch: impl FnOnce(&[
     if count > 1 {
         prefetch(&group[..count]);
     }
+    count
 }
 
 /// Yields the commands of a run in order.
@@ -53,14 +61,38 @@ impl<'a, I: Iterator<Item = Decoded<'a>>> Lookahead<'a, I> {
                 Ok(Some(Command::Kv(kv))) => Some(kv.key),
                 _ => None,
             });
-            prefetch(txn, keys);
-            let ids = self.group.iter().filter_map(|(.., command)| match command {
-                Ok(Some(command)) => renewed_id(command),
-                _ => None,
-            });
-            // An id in lower case is the start of its primary key, which suffices for a hint.
-            with_group(ids, |ids| txn.tables().sessions.prefetch_from_tree(ids));
+            if with_group(keys, |keys| txn.prefetch_keys(keys)) + 1 < self.group.len() {
+                prefetch_others(txn, &self.group);
+            }
         }
         self.group.pop_front()
     }
+}
+
+/// Prefetches for the renewals of a group, and for its transactions of one operation. A longer one does that itself.
+#[inline(never)]
+fn prefetch_others(txn: &Txn<'_>, group: &VecDeque<Decoded<'_>>) {
+    let commands = group
+        .iter()
+        .filter_map(|(index, _, command)| Some((*index, command.as_ref().ok()?.as_ref()?)));
+    let ids = commands
+        .clone()
+        .filter_map(|(_, command)| renewed_id(command));
+    prefetch_sessions(txn, ids);
+    let ops = commands.filter_map(|(index, command)| match command {
+        Command::Txn(ops) if ops.len() == 1 => Some((index, ops.iter().next()?)),
+        _ => None,
+    });
+    let mut appended = Keys::default();
+    let keys = ops.filter_map(|(index, op)| {
+        if op.verb != TxnVerb::Append {
+            return Some(op.key);
+        }
+        let suffix = usual_suffix(Index(index.0 + txn.index_offset()), 0);
+        appended.add(|key| _ = key.raw(op.key).raw(&suffix));
+        None
+    });
+    prefetch(txn, keys);
+    // The leaf of an append is that of the last one, so only the point index is cold.
+    with_group(appended.iter(), |keys| txn.tables().kvs.prefetch_rows(keys));
 }

@@ -32,7 +32,7 @@ use crate::{
     replication,
     restore::RestoreStep,
     sessions,
-    sessions::{SessionRequest, Tick},
+    sessions::{Renewals, SessionRequest, Tick},
     tombstones,
     tombstones::Reap,
     txn_catalog,
@@ -59,6 +59,8 @@ pub enum RecordOp {
     Coordinates(CoordinatesRequest),
     /// Creates, destroys or renews a session.
     Session(SessionRequest),
+    /// Renews several sessions.
+    Renewals(Renewals),
     /// Reaps old tombstones.
     Tombstone(Reap),
     /// Sets autopilot's configuration.
@@ -96,7 +98,7 @@ impl RecordOp {
             Self::Register(_) => RecordKind::Register,
             Self::Deregister(_) => RecordKind::Deregister,
             Self::Coordinates(_) => RecordKind::Coordinates,
-            Self::Session(_) => RecordKind::Session,
+            Self::Session(_) | Self::Renewals(_) => RecordKind::Session,
             Self::Tombstone(_) => RecordKind::Tombstone,
             Self::Autopilot(_) => RecordKind::Autopilot,
             Self::AclBootstrap(_) => RecordKind::AclBootstrap,
@@ -120,6 +122,9 @@ impl RecordOp {
             RecordKind::Register => canonical_body(command, Self::Register),
             RecordKind::Deregister => body(command).map(Self::Deregister),
             RecordKind::Coordinates => body(command).map(Self::Coordinates),
+            RecordKind::Session if Renewals::is_in(command) => {
+                Renewals::decode(command).map(Self::Renewals)
+            }
             RecordKind::Session => canonical_body(command, Self::Session),
             RecordKind::Tombstone => body(command).map(Self::Tombstone),
             RecordKind::Autopilot => body(command).map(Self::Autopilot),
@@ -146,6 +151,7 @@ impl RecordOp {
             Self::Deregister(request) => packed(request),
             Self::Coordinates(request) => packed(request),
             Self::Session(request) => canonical_packed(request),
+            Self::Renewals(renewals) => packed(renewals),
             Self::Tombstone(reap) => packed(reap),
             Self::Autopilot(request) => packed(request),
             Self::AclBootstrap(request) => packed(request),
@@ -302,6 +308,10 @@ fn try_apply(
         RecordOp::Txn(ops) => {
             let outcome = txn_catalog::apply(txn, index, ops, flush, DryRun::default());
             return Ok(Outcome::Mixed(Box::new(outcome)));
+        }
+        RecordOp::Renewals(renewals) => {
+            let ok = renewals.apply(txn, flush);
+            return Ok(Outcome::Done { ok });
         }
         RecordOp::LeaseClock(tick) => {
             sessions::tick(txn, index, *tick, flush);

@@ -2,8 +2,6 @@
 //!
 //! Each makes all its checks before its first change.
 
-use std::io::Write;
-
 use curia_state::{KvRow, Tables, Txn, schema::Kvs, work};
 use wire::{
     Addition, Index, KvCommand, KvVerb, Ttl, TxnErrorCode, TxnOp, TxnVerb,
@@ -62,8 +60,8 @@ pub(crate) fn apply(
     }
     if op.verb == TxnVerb::Add {
         let sum = sum(op.key, held.as_ref(), op.args.addition())?;
-        digits = [0; 20];
-        write.value = decimal(sum, &mut digits);
+        digits = itoa::Buffer::new();
+        write.value = digits.format(sum).as_bytes();
         write.flags = held.as_ref().map_or(0, KvRow::flags);
     }
     let row = if op.verb == TxnVerb::Expire {
@@ -115,13 +113,6 @@ fn sum(key: &[u8], held: Option<&KvRow>, addition: Addition) -> Result<i64, OpEr
     Err(OpError::new(TxnErrorCode::OutOfBounds, what))
 }
 
-fn decimal(number: i64, digits: &mut [u8; 20]) -> &[u8] {
-    let mut rest = &mut digits[..];
-    write!(rest, "{number}").expect("the longest number has 20 characters");
-    let unused = rest.len();
-    &digits[..digits.len() - unused]
-}
-
 /// The key that an append to `prefix` creates.
 fn next_key(
     tables: &Tables,
@@ -133,11 +124,10 @@ fn next_key(
         let what = format!("cannot append to prefix {}: {why}", Quoted(prefix));
         Err(OpError::new(code, what))
     };
-    let own = u128::from(index.0) * POSITIONS + position as u128;
     let mut key = Vec::with_capacity(prefix.len() + SEQUENCE_SUFFIX_BYTES);
     key.extend_from_slice(prefix);
     key.push(b'9' + 1);
-    let own_suffix = suffix(own);
+    let own_suffix = usual_suffix(index, position);
     let mut greatest = None;
     let mut passed = 0;
     tables.kvs.each_below(&key, &mut |row| {
@@ -170,15 +160,16 @@ fn next_key(
     Ok(key)
 }
 
-fn suffix(mut number: u128) -> [u8; SEQUENCE_SUFFIX_BYTES] {
+/// The suffix of the append at this position of a transaction, unless a key has a greater one.
+pub(crate) fn usual_suffix(index: Index, position: usize) -> [u8; SEQUENCE_SUFFIX_BYTES] {
+    suffix(u128::from(index.0) * POSITIONS + position as u128)
+}
+
+fn suffix(number: u128) -> [u8; SEQUENCE_SUFFIX_BYTES] {
+    let mut buffer = itoa::Buffer::new();
+    let text = buffer.format(number).as_bytes();
     let mut digits = [b'0'; SEQUENCE_SUFFIX_BYTES];
-    for digit in digits.iter_mut().rev() {
-        if number == 0 {
-            break;
-        }
-        *digit += (number % 10) as u8;
-        number /= 10;
-    }
+    digits[SEQUENCE_SUFFIX_BYTES - text.len()..].copy_from_slice(text);
     digits
 }
 

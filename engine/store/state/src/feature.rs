@@ -93,6 +93,8 @@ features! {
     ClockGaps = 10, "A recovery's gap in the indexes that ends at the clock";
     KeyVerbs = 10, "TTLs on keys, counters, sequences and ranges in transactions",
         subject "A TTL on a key, an add, an append or a range in a write";
+    Renewals = 10, "Renewals of several sessions in one request",
+        subject "A renewal of several sessions";
 }
 
 impl Feature {

@@ -9,7 +9,7 @@ use curia_fsm::{
     queries::{QueryRequest, QueryVerb},
     records::RecordOp,
     restore::RestoreStep,
-    sessions::{SessionRequest, SessionVerb, Tick},
+    sessions::{Renewals, SessionRequest, SessionVerb, Tick},
     tombstones::Reap,
     txn_catalog::{MixedOp, MixedTxn},
 };
@@ -377,6 +377,13 @@ fn commands() -> Vec<Row> {
         )),
         row(
             session(SessionVerb::Renew, HELD),
+            http("PUT", format!("/v1/session/renew/{HELD}"), ""),
+            SESSION,
+        ),
+        row(
+            record(RecordOp::Renewals(Renewals {
+                ids: vec![NOBODY.to_owned(), HELD.to_owned()],
+            })),
             http("PUT", format!("/v1/session/renew/{HELD}"), ""),
             SESSION,
         ),

@@ -67,7 +67,16 @@ pub async fn check_command<G: Cluster>(
             let mut updates = request.updates.iter();
             updates.try_for_each(|update| write(Resource::Node, &update.node))
         }
-        RecordOp::Session(request) => session(gateway, principal, request).await,
+        RecordOp::Session(SessionRequest { op, session }) => match op {
+            SessionVerb::Create => write(Resource::Session, &session.node),
+            _ => existing_session(gateway, principal, *op, &session.id).await,
+        },
+        RecordOp::Renewals(renewals) => {
+            for id in &renewals.ids {
+                existing_session(gateway, principal, SessionVerb::Renew, id).await?;
+            }
+            Ok(())
+        }
         RecordOp::ConfigEntry(request) => {
             let entry = &request.entry;
             match config_entry(&entry.kind, &entry.name, Access::Write) {
@@ -101,23 +110,20 @@ pub async fn check_command<G: Cluster>(
     }
 }
 
-async fn session<G: Cluster>(
+/// Authorizes the renewal or the destruction of a session.
+async fn existing_session<G: Cluster>(
     gateway: &G,
     principal: &Principal,
-    request: &SessionRequest,
+    verb: SessionVerb,
+    id: &str,
 ) -> Result<(), Failure> {
-    let node = match request.op {
-        SessionVerb::Create => Some(request.session.node.clone()),
-        _ if principal.may_write_all(Resource::Session) => return Ok(()),
-        SessionVerb::Renew if is_renewable_here(gateway, principal, &request.session.id).await => {
-            return Ok(());
-        }
-        SessionVerb::Destroy | SessionVerb::Renew => {
-            let id = request.session.id.clone();
-            let query = RecordQuery::from(AclQuery::SessionNode { id });
-            ask(gateway, ReadMode::Default, &query).await?
-        }
-    };
+    if principal.may_write_all(Resource::Session)
+        || verb == SessionVerb::Renew && is_renewable_here(gateway, principal, id).await
+    {
+        return Ok(());
+    }
+    let query = RecordQuery::from(AclQuery::SessionNode { id: id.to_owned() });
+    let node: Option<String> = ask(gateway, ReadMode::Default, &query).await?;
     match node {
         Some(node) => principal.must(Resource::Session, node.as_bytes(), Access::Write),
         // There is nothing to change.

@@ -32,9 +32,18 @@ func CreateSession(s NewSession) *Request {
 	return s.command("create", "release", s.TTL.String())
 }
 
-// RenewSession returns the request that restarts a session's TTL. Its reply is
-// not OK if the session has ended.
-func RenewSession(id string) *Request { return NewSession{ID: id}.command("renew", "", "") }
+// RenewedAtOnceMax is the most sessions of one renewal.
+const RenewedAtOnceMax = 100
+
+// RenewSessions returns the request that restarts the TTLs of sessions. Its reply
+// is not OK if any has ended. More than one needs feature level 10.
+func RenewSessions(ids ...string) *Request {
+	if len(ids) == 1 {
+		return NewSession{ID: ids[0]}.command("renew", "", "")
+	}
+	body := make(packed, 0, 16+40*len(ids)).object(1).text("Renew").texts(ids)
+	return &Request{Method: Session, Op: Op{Value: body}}
+}
 
 // DestroySession returns the request that ends a session, if it exists.
 func DestroySession(id string) *Request { return NewSession{ID: id}.command("destroy", "", "") }
@@ -61,7 +70,7 @@ func (s NewSession) command(op, behavior, ttl string) *Request {
 	return &Request{Method: Session, Op: Op{Value: body}}
 }
 
-// packed is MessagePack. Objects and arrays have at most 15 members.
+// packed is MessagePack. An object has at most 15 fields, and an array 65,535 texts.
 type packed []byte
 
 func (p packed) object(fields byte) packed { return append(p, 0x80|fields) }
@@ -86,7 +95,11 @@ func (p packed) text(s string) packed {
 }
 
 func (p packed) texts(list []string) packed {
-	p = append(p, 0x90|byte(len(list)))
+	if len(list) < 16 {
+		p = append(p, 0x90|byte(len(list)))
+	} else {
+		p = binary.BigEndian.AppendUint16(append(p, 0xdc), uint16(len(list)))
+	}
 	for _, s := range list {
 		p = p.text(s)
 	}

@@ -3,7 +3,6 @@
 //! Go's client takes a refused read of its key for the loss of its lock, and a session ends without renewals. The
 //! admission of each protocol bounds their number.
 
-use curia_fsm::{command::CommandClass, sessions::SessionVerb};
 use curia_query::{AclQuery, RecordQuery, SessionQuery};
 use curia_shard::Request;
 use wire::{Query, QueryBody};
@@ -12,7 +11,7 @@ use wire::{Query, QueryBody};
 pub fn is_essential(request: &Request) -> bool {
     match request {
         Request::Read(query) => is_essential_read(query),
-        Request::Write(command) => command.class() == CommandClass::Session(SessionVerb::Renew),
+        Request::Write(command) => command.class().is_renewal(),
         Request::Operator(_) => false,
     }
 }
@@ -35,7 +34,10 @@ pub fn is_essential_read(query: &Query) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use curia_fsm::{records::RecordOp, sessions::SessionRequest};
+    use curia_fsm::{
+        records::RecordOp,
+        sessions::{SessionRequest, SessionVerb},
+    };
     use wire::{Index, ReadMode, Wait};
 
     use super::*;

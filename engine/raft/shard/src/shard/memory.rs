@@ -10,14 +10,12 @@ use std::{cell::Cell, sync::Arc};
 
 use arrayvec::ArrayVec;
 use curia_budget::{ClientId, Credit, Kind};
-use curia_fsm::{Fsm, command::ClassifiedCommand, sessions::SessionVerb};
+use curia_fsm::{Fsm, command::ClassifiedCommand};
 use curia_membership::Memory;
 use wire::{Failure, FailureKind, Index, ServerId, ShardId, limits::MEMBERS_MAX};
 
 use super::Shard;
-use curia_fsm::command::{
-    CommandClass, expansion::Expansion, growth::MEMORY_PER_PENDING_BYTE, need::Need,
-};
+use curia_fsm::command::{expansion::Expansion, growth::MEMORY_PER_PENDING_BYTE, need::Need};
 
 use crate::{
     event::{Effects, Notice},
@@ -492,7 +490,7 @@ impl Shard {
                 + admission.headroom.beyond_capacity_bytes;
         }
         let bytes = command.bytes().len() + expansion.bytes / MEMORY_PER_PENDING_BYTE as usize;
-        let is_renewal = command.class() == CommandClass::Session(SessionVerb::Renew);
+        let is_renewal = command.class().is_renewal();
         let index = Index(self.replica.last_index().0 + self.commands.len() as u64 + 1);
         let is_admitted = expansion.bytes <= OVERDRAFT_BYTES_MAX
             && pending < admission.credit_within(need, UNLIMITED)

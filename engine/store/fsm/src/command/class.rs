@@ -10,7 +10,10 @@ use serde::{Deserialize, de::IgnoredAny};
 use wire::{Command, KvVerb, RecordCommand, RecordKind, WireError, limits};
 
 use super::{LogCommand, OUTBOX, RAISE_INDEX, SYSTEM, growth::Growth, split_name};
-use crate::{records::body, sessions::SessionVerb};
+use crate::{
+    records::body,
+    sessions::{Renewals, SessionVerb},
+};
 
 /// What decides how a command is routed and admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,10 +28,20 @@ pub enum CommandClass {
     Deregistration,
     /// Creates, destroys or renews a session.
     Session(SessionVerb),
+    /// Renews several sessions.
+    Renewals,
     /// Its sender chooses the shard: a step of a restore or of the session outbox, or a raise of the client index.
     PerShard,
     /// Any other command.
     Other,
+}
+
+impl CommandClass {
+    /// Whether it renews one or several sessions.
+    #[inline]
+    pub fn is_renewal(self) -> bool {
+        matches!(self, Self::Session(SessionVerb::Renew) | Self::Renewals)
+    }
 }
 
 /// An encoded command and its class.
@@ -111,10 +124,12 @@ impl ClassifiedCommand {
 
     /// As [`LogCommand::feature`]; `None` if the command does not decode.
     pub fn feature(&self) -> Option<Feature> {
-        use CommandClass::{Deregistration, Kv, KvTxn, MixedTxn, Other, PerShard, Session};
+        use CommandClass::{
+            Deregistration, Kv, KvTxn, MixedTxn, Other, PerShard, Renewals, Session,
+        };
         match self.class {
             Kv(_) | Deregistration | Session(_) => None,
-            KvTxn | MixedTxn | PerShard | Other => crate::level::required(&self.bytes),
+            KvTxn | MixedTxn | Renewals | PerShard | Other => crate::level::required(&self.bytes),
         }
     }
 
@@ -170,6 +185,7 @@ fn class_of_record(record: &RecordCommand<'_>) -> CommandClass {
         RecordKind::Session if record.body.starts_with(RENEWAL) => {
             CommandClass::Session(SessionVerb::Renew)
         }
+        RecordKind::Session if Renewals::is_in(record) => CommandClass::Renewals,
         RecordKind::Session => match body(record) {
             Ok(SessionHead { op, .. }) => CommandClass::Session(op),
             Err(_) => CommandClass::Other,

@@ -81,11 +81,15 @@ impl Expansion {
     /// Estimates a command. `pending` bounds the services that are written before it, and are not in `tables` yet.
     #[inline]
     pub fn of(command: &ClassifiedCommand, tables: &Tables, pending: ServiceCopy) -> Self {
-        use CommandClass::{Deregistration, Kv, KvTxn, MixedTxn, Other, PerShard, Session};
+        use CommandClass::{
+            Deregistration, Kv, KvTxn, MixedTxn, Other, PerShard, Renewals, Session,
+        };
         match command.class() {
-            Kv(_) | KvTxn | Deregistration | Session(SessionVerb::Renew | SessionVerb::Destroy) => {
-                Self::default()
-            }
+            Kv(_)
+            | KvTxn
+            | Deregistration
+            | Renewals
+            | Session(SessionVerb::Renew | SessionVerb::Destroy) => Self::default(),
             Session(SessionVerb::Create) | MixedTxn | PerShard | Other => {
                 Self::of_records(command, tables, pending)
             }

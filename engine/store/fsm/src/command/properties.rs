@@ -72,6 +72,7 @@ macro_rules! with_body {
             LogCommand::Record(RecordOp::Deregister($body)) => $answer,
             LogCommand::Record(RecordOp::Coordinates($body)) => $answer,
             LogCommand::Record(RecordOp::Session($body)) => $answer,
+            LogCommand::Record(RecordOp::Renewals($body)) => $answer,
             LogCommand::Record(RecordOp::Tombstone($body)) => $answer,
             LogCommand::Record(RecordOp::Autopilot($body)) => $answer,
             LogCommand::Record(RecordOp::AclBootstrap($body)) => $answer,

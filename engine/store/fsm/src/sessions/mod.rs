@@ -16,6 +16,7 @@ pub(crate) mod ends;
 pub(crate) mod health;
 pub(crate) mod locks;
 pub(crate) mod renewal;
+mod renewals;
 pub mod shards;
 
 use std::collections::VecDeque;
@@ -43,6 +44,7 @@ pub use delays::is_delayed;
 use ends::Why;
 use health::FailedChecks;
 pub(crate) use locks::keys_of;
+pub use renewals::{RENEWED_AT_ONCE_MAX, Renewals};
 use serde::{Deserialize, Serialize};
 use wire::{Index, limits};
 

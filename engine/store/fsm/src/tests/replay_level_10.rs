@@ -16,7 +16,7 @@ use crate::{
     records::RecordOp,
     restore::piecewise::{stage_foreign, stage_session},
     sessions::{
-        self, SessionVerb, Tick, delays,
+        self, Renewals, SessionVerb, Tick, delays,
         shards::{Cursor, Holder, OutboxStep, inbox},
     },
     watermark::IndexRaise,
@@ -312,6 +312,27 @@ fn gaps(logs: &mut Logs) {
     }
 }
 
+fn renewals(logs: &mut Logs) {
+    begin(logs, "renewals of several sessions", 10);
+    let renewal_of = |numbers: [u8; 2]| {
+        let ids = Vec::from(numbers.map(uuid));
+        RecordOp::Renewals(Renewals { ids }).encode()
+    };
+    for elapsed_ms in [0, 0, 60_000] {
+        tick(logs, elapsed_ms);
+    }
+    logs.ok(renewal_of([1, 2]));
+    for elapsed_ms in [0, 0, 60_000] {
+        tick(logs, elapsed_ms);
+    }
+    assert_eq!(live(logs), [1, 2]);
+    logs.expect("false", renewal_of([3, 2]));
+    for elapsed_ms in [0, 0, 60_000] {
+        tick(logs, elapsed_ms);
+    }
+    assert_eq!(live(logs), [2]);
+}
+
 #[test]
 fn commands_on_locks_at_level_10_keep_their_bytes_and_outcomes() {
     let mut logs = Logs::default();
@@ -320,6 +341,7 @@ fn commands_on_locks_at_level_10_keep_their_bytes_and_outcomes() {
     restores(&mut logs);
     several_shards(&mut logs);
     gaps(&mut logs);
+    renewals(&mut logs);
     check_golden(&logs, "level-10-locks.txt");
 }
 

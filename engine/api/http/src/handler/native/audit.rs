@@ -39,10 +39,10 @@ fn is_renewal(request: &NativeRequest<'_>) -> bool {
     let Ok(NativeContent::Command(Command::Record(record))) = request.content() else {
         return false;
     };
-    matches!(
-        request.record_command(*record),
-        Ok(LogCommand::Record(RecordOp::Session(it))) if it.op == SessionVerb::Renew
-    )
+    match request.record_command(*record) {
+        Ok(LogCommand::Record(RecordOp::Session(request))) => request.op == SessionVerb::Renew,
+        command => matches!(command, Ok(LogCommand::Record(RecordOp::Renewals(_)))),
+    }
 }
 
 /// The operation, the endpoint and the objects.

@@ -93,14 +93,17 @@ impl<'r> Equivalent<'r> {
     }
 
     fn of_session(command: &'r LogCommand<'_>) -> Result<Self, Failure> {
-        let LogCommand::Record(RecordOp::Session(request)) = command else {
-            return Err(not_served());
+        let renewal = |id| Self::new(Method::PUT, "/v1/session/renew/", id).essential();
+        let request = match command {
+            LogCommand::Record(RecordOp::Session(request)) => request,
+            LogCommand::Record(RecordOp::Renewals(_)) => return Ok(renewal(b"")),
+            _ => return Err(not_served()),
         };
         let id = request.session.id.as_bytes();
         Ok(match request.op {
             SessionVerb::Create => Self::new(Method::PUT, "/v1/session/create", b""),
             SessionVerb::Destroy => Self::new(Method::PUT, "/v1/session/destroy/", id),
-            SessionVerb::Renew => Self::new(Method::PUT, "/v1/session/renew/", id).essential(),
+            SessionVerb::Renew => renewal(id),
         })
     }
 

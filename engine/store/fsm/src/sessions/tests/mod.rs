@@ -18,6 +18,7 @@ mod level_7;
 mod noted_ends;
 mod outliving;
 mod renewal;
+mod renewals;
 
 const NODES: [&str; 2] = ["alpha", "Beta"];
 const CHECKS: [&str; 2] = ["serfHealth", "disk"];
