@@ -293,7 +293,9 @@ impl<D: TableDef> Table<D> {
     #[inline(never)]
     pub fn remove(&mut self, key: &[u8]) -> Option<D::Row> {
         self.sweep(SWEPT_PER_WRITE);
-        let old = self.rows.remove(key)?;
+        // Looked up first, so that a miss copies no node.
+        self.get(key)?;
+        let old = self.rows.remove_present(key);
         Self::count_work(&old);
         if let Some(point) = &mut self.point {
             point.remove(old.key());

@@ -151,22 +151,24 @@ impl Run<'_> {
     fn sequences(&mut self) -> Result<()> {
         let mut servers = self.start(0)?;
         let value_bytes = self.options.value_bytes.into();
-        let [puts, adds, appends] = self.runner().run_array(|step| {
-            let (verb, keys, prefix) = [
-                (Verb::Put, PUT_KEYS, "puts/"),
-                (Verb::Add, 1, "counter/"),
-                (Verb::Append, 1, "queue/"),
-            ][step.subject];
+        let among = |keys, prefix| Numbered::among(keys, prefix, value_bytes);
+        let [puts, adds, appends, creations] = self.runner().run_array(|step| {
+            let (verb, keys) = match step.subject {
+                0 => (Verb::Put, among(PUT_KEYS, "puts/")),
+                1 => (Verb::Add, among(1, "counter/")),
+                2 => (Verb::Append, among(1, "queue/")),
+                _ => (Verb::Put, Numbered::ascending("queue/", value_bytes)),
+            };
             servers.delete("queue/")?;
-            let keys = Numbered::among(keys, prefix, value_bytes);
             servers.measure(verb, keys, self.options.requests)
         })?;
-        for (name, own) in [
-            ("increments of one key", adds),
-            ("appends to one prefix", appends),
+        for (name, sides) in [
+            ("increments of one key ÷ puts", [&adds[..], &puts]),
+            ("appends to one prefix ÷ puts", [&appends, &puts]),
+            ("appends ÷ puts of new keys", [&appends, &creations]),
         ] {
-            let name = format!("{name} ÷ puts, per s");
-            self.ratio(&name, [&own, &puts], Slice::rate, Target::AtLeast(0.7));
+            let name = format!("{name}, per s");
+            self.ratio(&name, sides, Slice::rate, Target::AtLeast(0.7));
         }
         Ok(())
     }
