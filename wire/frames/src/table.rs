@@ -49,16 +49,19 @@ impl<'a> Table<'a> {
     }
 
     /// The position of a field; `None` if it is absent.
+    #[inline]
     pub(crate) fn field(&self, slot: u16) -> Option<usize> {
         let offset = u16::from_le_bytes(aligned(self.vtable, usize::from(slot))?);
         (offset != 0).then_some(self.at + usize::from(offset))
     }
 
     /// An absent scalar is zero.
+    #[inline]
     pub(crate) fn scalar<const N: usize>(&self, slot: u16) -> Option<[u8; N]> {
         self.scalar_or(slot, [0; N])
     }
 
+    #[inline]
     pub(crate) fn scalar_or<const N: usize>(&self, slot: u16, absent: [u8; N]) -> Option<[u8; N]> {
         let field = self.field(slot);
         field.map_or(Some(absent), |at| aligned(self.bytes, at))

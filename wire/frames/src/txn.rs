@@ -200,7 +200,7 @@ impl<'a> TxnOps<'a> {
 
     /// Whether all operations are read-only.
     pub fn reads_only(&self) -> bool {
-        self.iter().all(|op| op.verb.reads())
+        self.keys().all(|(verb, _)| verb.reads())
     }
 
     /// The operations.
@@ -209,6 +209,15 @@ impl<'a> TxnOps<'a> {
         (0..self.len()).map(move |at| match source {
             Source::Decoded(ops) => read_op(&ops, at).expect("checked when it was decoded"),
             Source::Given(ops) => ops[at],
+        })
+    }
+
+    /// The verb and the key of each operation, which are read faster than all its fields.
+    pub fn keys(&self) -> impl Iterator<Item = (TxnVerb, &'a [u8])> + use<'a> {
+        let source = self.0;
+        (0..self.len()).map(move |at| match source {
+            Source::Decoded(ops) => read_key(&ops, at).expect("checked when it was decoded"),
+            Source::Given(ops) => (ops[at].verb, ops[at].key),
         })
     }
 
@@ -254,6 +263,15 @@ impl Eq for TxnOps<'_> {}
 fn read_op<'a>(ops: &Tables<'a>, at: usize) -> Result<TxnOp<'a>, WireError> {
     let fields = ops.get(at).and_then(|op| OpFields::read(&op));
     fields.ok_or_else(out_of_bounds)?.check()
+}
+
+fn read_key<'a>(ops: &Tables<'a>, at: usize) -> Option<(TxnVerb, &'a [u8])> {
+    let op = ops.get(at)?;
+    let [verb] = op.scalar(fb::KvCommand::VT_VERB)?;
+    Some((
+        TxnVerb::from_number(verb)?,
+        op.vector(fb::KvCommand::VT_KEY)?,
+    ))
 }
 
 #[cold]

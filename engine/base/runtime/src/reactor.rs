@@ -51,6 +51,7 @@ use crate::{
     pacing::{self, FollowUps},
     spawn_local,
     timer::sleep,
+    watchdog,
 };
 
 /// Rounds without activity after which nothing is left to run. One would do, if tasks did not wake
@@ -169,7 +170,9 @@ impl Driver {
         self.ring.set_eventfd_suppressed(true);
         loop {
             self.settle().await;
-            let timeout = linger::timeout(boottime_ns());
+            let now_ns = boottime_ns();
+            watchdog::note_running(now_ns);
+            let timeout = linger::timeout(now_ns);
             self.bell.asleep.store(true, Ordering::SeqCst);
             if !self.poll_bell() && !fallback::has_ready_tasks() {
                 // After a timer alone, no further event is likely.

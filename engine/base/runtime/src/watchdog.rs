@@ -6,28 +6,35 @@
 //!
 //! - until the main task runs, a kernel timer repeatedly interrupts the thread with a signal. glommio
 //!   treats an interrupted sleep as an ordinary wake-up, and polls again;
-//! - from then on, one thread of the process wakes each executor's main task every [`WAKE_INTERVAL`].
+//! - from then on, one thread of the process wakes each executor's main task every [`WAKE_INTERVAL`], unless
+//!   that executor has just run.
 //!
 //! Invariant: no signal is sent once the main task runs, so the code it calls need not handle
 //! interruption.
 
 use std::{
+    cell::RefCell,
     future::poll_fn,
     io, mem, ptr,
     sync::{
         Arc, Mutex, MutexGuard, Once, PoisonError,
-        atomic::{AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     task::Waker,
     thread,
     time::Duration,
 };
 
+use crate::clock::boottime_ns;
+
 /// Between two signals.
 const BEAT: Duration = Duration::from_millis(50);
 
-/// Longest sleep of an executor that has ready tasks. Well below the shortest election timeout.
+/// With [`RECENT_NS`], the longest sleep of an executor that has ready tasks. That is about half the shortest election timeout.
 pub const WAKE_INTERVAL: Duration = Duration::from_millis(150);
+
+/// An executor that has run within this time is not woken, ns. One with a shard runs at each heartbeat.
+pub const RECENT_NS: u64 = 110_000_000;
 
 /// Wake-ups that may wait for a blocked executor. Each holds a reference to the task, and glommio counts those in
 /// 15 bits.
@@ -94,6 +101,20 @@ impl Watchdog {
 struct MainTask {
     waker: Waker,
     unanswered: AtomicU32,
+    ran_ns: AtomicU64,
+}
+
+thread_local! {
+    /// That of this thread's executor.
+    static MAIN_TASK: RefCell<Option<Arc<MainTask>>> = const { RefCell::new(None) };
+}
+
+/// Records that this thread's executor runs its tasks at `now_ns`.
+pub(crate) fn note_running(now_ns: u64) {
+    MAIN_TASK.with_borrow(|task| {
+        task.iter()
+            .for_each(|task| task.ran_ns.store(now_ns, Relaxed))
+    });
 }
 
 struct Watched {
@@ -121,8 +142,11 @@ fn start_thread() -> io::Result<()> {
 fn wake_forever() {
     loop {
         thread::sleep(WAKE_INTERVAL);
+        let now_ns = boottime_ns();
         for task in &watched().tasks {
-            if task.unanswered.fetch_add(1, Relaxed) < UNANSWERED_WAKES_MAX {
+            if now_ns >= task.ran_ns.load(Relaxed) + RECENT_NS
+                && task.unanswered.fetch_add(1, Relaxed) < UNANSWERED_WAKES_MAX
+            {
                 task.waker.wake_by_ref();
             }
         }
@@ -137,7 +161,9 @@ impl Registration {
         let task = Arc::new(MainTask {
             waker: waker.clone(),
             unanswered: AtomicU32::new(0),
+            ran_ns: AtomicU64::new(0),
         });
+        MAIN_TASK.set(Some(Arc::clone(&task)));
         watched().tasks.push(Arc::clone(&task));
         Self(task)
     }
@@ -145,6 +171,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
+        MAIN_TASK.set(None);
         watched().tasks.retain(|task| !Arc::ptr_eq(task, &self.0));
     }
 }

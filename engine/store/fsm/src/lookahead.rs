@@ -44,6 +44,8 @@ fn with_group<'k>(keys: impl Iterator<Item = &'k [u8]>, prefetch: impl FnOnce(&[
 pub(crate) struct Lookahead<'a, I> {
     rest: I,
     group: VecDeque<Decoded<'a>>,
+    /// Scratch space for the keys that a group will append.
+    appended: Keys,
 }
 
 impl<'a, I: Iterator<Item = Decoded<'a>>> Lookahead<'a, I> {
@@ -51,6 +53,7 @@ impl<'a, I: Iterator<Item = Decoded<'a>>> Lookahead<'a, I> {
         Self {
             rest: commands,
             group: VecDeque::new(),
+            appended: Keys::default(),
         }
     }
 
@@ -62,7 +65,7 @@ impl<'a, I: Iterator<Item = Decoded<'a>>> Lookahead<'a, I> {
                 _ => None,
             });
             if with_group(keys, |keys| txn.prefetch_keys(keys)) + 1 < self.group.len() {
-                prefetch_others(txn, &self.group);
+                prefetch_others(txn, &self.group, &mut self.appended);
             }
         }
         self.group.pop_front()
@@ -71,7 +74,7 @@ impl<'a, I: Iterator<Item = Decoded<'a>>> Lookahead<'a, I> {
 
 /// Prefetches for the renewals of a group, and for its transactions of one operation. A longer one does that itself.
 #[inline(never)]
-fn prefetch_others(txn: &Txn<'_>, group: &VecDeque<Decoded<'_>>) {
+fn prefetch_others(txn: &Txn<'_>, group: &VecDeque<Decoded<'_>>, appended: &mut Keys) {
     let commands = group
         .iter()
         .filter_map(|(index, _, command)| Some((*index, command.as_ref().ok()?.as_ref()?)));
@@ -80,16 +83,16 @@ fn prefetch_others(txn: &Txn<'_>, group: &VecDeque<Decoded<'_>>) {
         .filter_map(|(_, command)| renewed_id(command));
     prefetch_sessions(txn, ids);
     let ops = commands.filter_map(|(index, command)| match command {
-        Command::Txn(ops) if ops.len() == 1 => Some((index, ops.iter().next()?)),
+        Command::Txn(ops) if ops.len() == 1 => Some((index, ops.keys().next()?)),
         _ => None,
     });
-    let mut appended = Keys::default();
-    let keys = ops.filter_map(|(index, op)| {
-        if op.verb != TxnVerb::Append {
-            return Some(op.key);
+    appended.clear();
+    let keys = ops.filter_map(|(index, (verb, key))| {
+        if verb != TxnVerb::Append {
+            return Some(key);
         }
         let suffix = usual_suffix(Index(index.0 + txn.index_offset()), 0);
-        appended.add(|key| _ = key.raw(op.key).raw(&suffix));
+        appended.add(|new| _ = new.raw(key).raw(&suffix));
         None
     });
     prefetch(txn, keys);

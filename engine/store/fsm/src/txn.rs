@@ -283,7 +283,7 @@ impl TxnOutcome {
 impl Described for TxnOps<'_> {
     const PROPERTIES: Properties<Self> = Properties {
         feature: |ops| {
-            let has_args = ops.iter().any(|op| op.verb.has_args());
+            let has_args = ops.keys().any(|(verb, _)| verb.has_args());
             has_args.then_some(Feature::KeyVerbs)
         },
         sender: |_| Sender::Client,
@@ -317,9 +317,9 @@ pub(crate) fn apply(
 ) -> TxnOutcome {
     let before = txn.savepoint();
     let mut outcome = TxnOutcome::default();
-    let mut keys = ops.iter().map(|op| op.key);
+    let mut keys = ops.keys().map(|(_, key)| key);
     for (at, op) in ops.iter().enumerate() {
-        if at.is_multiple_of(GROUP_KEYS) {
+        if at.is_multiple_of(GROUP_KEYS) && ops.len() > 1 {
             prefetch(txn, &mut keys);
         }
         if matches!(op.verb, TxnVerb::Kv(KvVerb::DeleteTree))

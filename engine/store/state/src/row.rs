@@ -337,7 +337,7 @@ impl IndexRow {
     /// A row of these fields. Keys exceed [`limits::KEY_BYTES_MAX`] by at most one byte.
     #[inline]
     pub fn new(key: &[u8], index: Index) -> Self {
-        Self([&index.0.to_le_bytes(), key].concat().into())
+        Self(index.0.to_le_bytes().iter().chain(key).copied().collect())
     }
 
     /// The index.

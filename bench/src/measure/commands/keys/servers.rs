@@ -25,6 +25,8 @@ const PAGES_IN_FLIGHT: usize = 16;
 const REQUEST_MAX: Duration = Duration::from_secs(30);
 /// How long the keys of a slice may take to expire.
 pub const EXPIRY_MAX: Duration = Duration::from_secs(600);
+/// A server frees deleted rows from its next tick on.
+const RELEASE_DELAY_MAX: Duration = Duration::from_millis(250);
 /// Servers publish their metrics a few times a second.
 const METRICS_SETTLE: Duration = Duration::from_millis(500);
 
@@ -119,9 +121,12 @@ impl Servers {
         Ok(())
     }
 
-    /// Deletes the keys below `prefix`.
+    /// Deletes the keys below `prefix`, and waits until the servers have begun to free them. The next slice then waits
+    /// for the end of that, and does not pay for it.
     pub fn delete(&self, prefix: &str) -> Result<()> {
-        self.request("DELETE", prefix, "recurse").map(drop)
+        self.request("DELETE", prefix, "recurse")?;
+        std::thread::sleep(RELEASE_DELAY_MAX);
+        Ok(())
     }
 
     fn request(&self, method: &str, prefix: &str, parameter: &str) -> Result<Vec<u8>> {

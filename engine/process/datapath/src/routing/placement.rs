@@ -118,7 +118,7 @@ impl Placer<'_> {
     fn of_encoded_txn(&self, txn: &[u8]) -> Result<ShardId, Failure> {
         match LogCommand::decode(txn).map_err(malformed)? {
             LogCommand::KvTxn(ops) => {
-                self.of_txn(ops.iter().map(|op| Operand::Key(op.verb, op.key)))
+                self.of_txn(ops.keys().map(|(verb, key)| Operand::Key(verb, key)))
             }
             LogCommand::Record(RecordOp::Txn(txn)) => self.of_mixed_txn(&txn),
             _ => Ok(ShardId(0)),
