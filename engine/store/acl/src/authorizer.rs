@@ -47,6 +47,29 @@ impl Layer {
         Self(grants.into())
     }
 
+    /// One layer that decides as all of `layers` do together.
+    pub(crate) fn merged(layers: &[Self]) -> Self {
+        let mut grants = vec![Grants::default(); Resource::ALL.len()];
+        for layer in layers {
+            for (all, more) in grants.iter_mut().zip(&*layer.0) {
+                all.add_all(more);
+            }
+        }
+        grants.iter_mut().for_each(Grants::settle);
+        Self(grants.into())
+    }
+
+    /// The number of its rules for names and prefixes.
+    pub(crate) fn rules(&self) -> usize {
+        let rules_of = |grants: &Grants| grants.exact.len() + grants.prefixes.len();
+        self.0.iter().map(rules_of).sum()
+    }
+
+    /// Identifies it for as long as it exists.
+    pub(crate) fn address(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+
     /// What it has allocated, bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let bytes_of = |grants: &Grants| {
@@ -103,13 +126,8 @@ impl Authorizer {
 
     /// Whether both share all their layers and the default policy, and therefore decide alike.
     pub fn is(&self, other: &Self) -> bool {
-        let address = |layer: &Layer| Arc::as_ptr(&layer.0).addr();
-        self.fallback == other.fallback
-            && self
-                .layers
-                .iter()
-                .map(address)
-                .eq(other.layers.iter().map(address))
+        let own = self.layers.iter().map(Layer::address);
+        self.fallback == other.fallback && own.eq(other.layers.iter().map(Layer::address))
     }
 
     /// Whether `wanted` of `resource` is granted for this name; the name does not count where the
@@ -210,9 +228,12 @@ impl Authorizer {
             let seed = u64::from(is_exact) << 1 | u64::from(is_readable(granted));
             xxh3_64_with_seed(name, seed)
         });
-        // A sum, because the order of the layers differs between compilations.
+        // Servers may divide the same rules into other layers, so a rule counts once.
+        let mut digests = Vec::from_iter(digests);
+        digests.sort_unstable();
+        digests.dedup();
         let rest = 1 + u64::from(is_readable(keys.by_prefix(prefix)));
-        digests.fold(rest, u64::wrapping_add).max(1)
+        digests.into_iter().fold(rest, u64::wrapping_add).max(1)
     }
 
     /// Whether all of `resource` may be seen: granted for every name, and refused for none.
@@ -302,6 +323,17 @@ impl Grants {
                 parent: None,
             }),
         }
+    }
+
+    fn add_all(&mut self, other: &Self) {
+        self.whole = (self.whole.into_iter().chain(other.whole)).reduce(Access::merged);
+        self.has_denial |= other.has_denial;
+        self.exact.extend_from_slice(&other.exact);
+        let prefixes = other.prefixes.iter().map(|grant| PrefixGrant {
+            parent: None,
+            ..grant.clone()
+        });
+        self.prefixes.extend(prefixes);
     }
 
     /// Orders and merges what was added.

@@ -3,9 +3,14 @@
 //! A principal shares its token with the cache of the [resolver](super::resolver), so a long-running request can see that
 //! the token has changed or expired.
 
-use std::{cell::Cell, rc::Rc, time::Instant};
+use std::{
+    cell::{Cell, OnceCell, RefCell},
+    rc::Rc,
+    time::Instant,
+};
 
 use curia_acl::{ANONYMOUS_ACCESSOR, Access, Authorizer, Resource};
+use curia_budget::{Budget, Kind, Lru};
 use curia_runtime::clock::unix_time;
 use curia_state::AclMode;
 use wire::{Failure, texts};
@@ -21,6 +26,9 @@ pub(super) struct LastUse {
     pub(super) sweeps_since: Cell<u32>,
 }
 
+/// The results of [`Authorizer::key_visibility`], by prefix.
+type Visibilities = RefCell<Lru<Box<[u8]>, u64>>;
+
 /// A token with its compiled permissions.
 pub(super) struct Bearer {
     pub(super) accessor: String,
@@ -28,6 +36,8 @@ pub(super) struct Bearer {
     /// ns since 1970; 0 for never.
     pub(super) expiration_time: u64,
     pub(super) authorizer: Authorizer,
+    /// Of `authorizer`, which never changes. Boxed, because few tokens watch a prefix with hidden keys.
+    pub(super) visibilities: OnceCell<Box<Visibilities>>,
     /// The mode whose default policy `authorizer` has.
     pub(super) mode: AclMode,
     /// [`crate::ClusterView::acl_index`] when it was looked up, or last known to be unchanged.
@@ -160,9 +170,22 @@ impl Principal {
         (self.0.iter()).flat_map(move |bearer| bearer.authorizer.key_rules_within(prefix))
     }
 
-    /// A digest of which keys under a prefix it may read; 0 if all.
+    /// A digest of which keys under a prefix it may read; 0 if all. A native watch needs it for each reply, so it is
+    /// kept with the token.
     pub(super) fn key_visibility(&self, prefix: &[u8]) -> u64 {
-        (self.0.as_ref()).map_or(0, |bearer| bearer.authorizer.key_visibility(prefix))
+        let Some(bearer) = &self.0 else { return 0 };
+        if let Some(kept) = bearer.visibilities.get()
+            && let Some(digest) = kept.borrow_mut().get(prefix)
+        {
+            return *digest;
+        }
+        let digest = bearer.authorizer.key_visibility(prefix);
+        if digest != 0 {
+            let empty = || Box::new(Lru::bounded(Budget::process(), Kind::Tokens).into());
+            let mut kept = bearer.visibilities.get_or_init(empty).borrow_mut();
+            kept.insert(prefix.into(), digest, 2 * prefix.len());
+        }
+        digest
     }
 
     /// Whether responses say that results were filtered. As in Consul, those to the anonymous token do not.

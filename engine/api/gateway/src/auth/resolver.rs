@@ -332,6 +332,7 @@ impl AclResolver {
                 stamp: Cell::new(stamp),
                 made: Instant::now(),
                 last_use: Default::default(),
+                visibilities: Default::default(),
                 confirmed,
                 is_provisional,
                 version: Some(version),
@@ -486,17 +487,33 @@ impl AclResolver {
 
     /// The authorizer of a resolved token.
     pub async fn compile(&self, resolved: &Resolved) -> Result<Authorizer, Failure> {
-        let (mut layers, mut compiled_bytes) = (Vec::new(), 0);
+        let mut layers = Vec::new();
+        let mut long_policies = Vec::new();
+        let mut compiled_bytes = 0;
         for source in Source::split(&resolved.rules, &resolved.services, &resolved.nodes) {
             if compiled_bytes >= COMPILED_BYTES_AT_ONCE {
                 compiled_bytes = 0;
                 yield_round().await;
             }
             let bytes = source.bytes();
+            let is_long_policy = source.is_long_policy();
             let compiled = self.compiler.borrow_mut().layer(source);
             let (layer, is_new) = compiled.map_err(|error| internal(error.to_string()))?;
             compiled_bytes += if is_new { bytes } else { 0 };
-            layers.push(layer);
+            if is_long_policy {
+                long_policies.push(layer);
+            } else {
+                layers.push(layer);
+            }
+        }
+        let mut has_merged = false;
+        for group in Compiler::groups(long_policies) {
+            if has_merged {
+                yield_round().await;
+            }
+            let (merged, is_new) = (self.compiler.borrow_mut()).merge(group, has_room_to_merge());
+            has_merged = is_new;
+            layers.extend(merged);
         }
         Ok(Authorizer::of_layers(layers, self.fallback()))
     }
@@ -551,6 +568,7 @@ impl AclResolver {
             stamp: Cell::new(None),
             made: Instant::now(),
             last_use: Default::default(),
+            visibilities: Default::default(),
             confirmed: None,
             is_provisional: false,
             version: None,
@@ -592,6 +610,7 @@ impl AclResolver {
                 stamp: Cell::new(None),
                 made: Instant::now(),
                 last_use: Default::default(),
+                visibilities: Default::default(),
                 confirmed: None,
                 is_provisional: false,
                 version: None,
@@ -635,6 +654,13 @@ impl<G: Cluster> Rights<G> {
             .bearer_for(&self.gateway, &secret, || self.purpose)
             .await
     }
+}
+
+/// Whether tokens take less than half of their share of the budget. A merged layer only saves time, so it must not
+/// evict them.
+fn has_room_to_merge() -> bool {
+    let budget = Budget::process();
+    budget.used_bytes(Kind::Tokens) < budget.unused_bytes_max(Kind::Tokens) / 2
 }
 
 /// The token's principal, unless the token has expired.

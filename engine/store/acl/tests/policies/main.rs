@@ -144,6 +144,14 @@ fn shipped(token: &Token, seed: u64) -> Authorizer {
         .iter()
         .map(|it| Source::Policies(vec![it.text.clone()]));
     let sources = policies.chain(Source::split(&[], &token.services, &token.nodes));
-    let layers = sources.map(|it| Compiler::default().layer(it).unwrap().0);
-    Authorizer::of_layers(layers.collect(), fallback)
+    let mut compiler = Compiler::default();
+    let layers = Vec::from_iter(sources.map(|source| compiler.layer(source).unwrap().0));
+    let apart = Authorizer::of_layers(layers.clone(), fallback);
+    let merged = Authorizer::of_layers(compiler.merge(layers, true).0, fallback);
+    assert_eq!(
+        apart.key_visibility(b""),
+        merged.key_visibility(b""),
+        "SEED={seed}"
+    );
+    if seed % 4 == 1 { apart } else { merged }
 }

@@ -45,6 +45,7 @@ use crate::{
 
 mod filters;
 mod first_start;
+mod many_policies;
 mod registrations;
 mod renewals;
 mod revocations;
