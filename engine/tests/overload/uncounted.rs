@@ -222,6 +222,15 @@ fn the_memory_of_tokens_policies_and_names_is_counted() {
         }
         (0..10).for_each(|port| fleet.register("web", 0..40, port));
     });
+    fleet.scene("patterns", || {
+        for number in 0..scaled(600) {
+            for entry in fleet.both() {
+                entry.get_ok(&format!(
+                    "/v1/agent/members?filter=Name+matches+%22[a-z]*{number}$%22"
+                ));
+            }
+        }
+    });
 }
 
 #[test]

@@ -57,6 +57,8 @@ pub enum Kind {
     Deltas,
     /// Resolved tokens. A cache.
     Tokens,
+    /// Compiled regular expressions. A cache.
+    Patterns,
     /// Open connections, and the blocking queries and watches on them.
     Connections,
     /// Requests in flight, with their bodies.
@@ -75,12 +77,13 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Views,
         Self::Dns,
         Self::Compression,
         Self::Deltas,
         Self::Tokens,
+        Self::Patterns,
         Self::Connections,
         Self::Requests,
         Self::Responses,
@@ -98,6 +101,7 @@ impl Kind {
             Self::Compression => "curia.memory.budget.compression_bytes",
             Self::Deltas => "curia.memory.budget.deltas_bytes",
             Self::Tokens => "curia.memory.budget.tokens_bytes",
+            Self::Patterns => "curia.memory.budget.patterns_bytes",
             Self::Connections => "curia.memory.budget.connections_bytes",
             Self::Requests => "curia.memory.budget.requests_bytes",
             Self::Responses => "curia.memory.budget.responses_bytes",
@@ -122,14 +126,19 @@ impl Kind {
             Self::Views | Self::Connections => 2,
             Self::Dns | Self::Requests | Self::Responses => 4,
             Self::Forwarded => 8,
-            Self::Compression | Self::Deltas | Self::Tokens => 16,
+            Self::Compression | Self::Deltas | Self::Tokens | Self::Patterns => 16,
         }
     }
 
     const fn is_cache(self) -> bool {
         matches!(
             self,
-            Self::Views | Self::Dns | Self::Compression | Self::Deltas | Self::Tokens
+            Self::Views
+                | Self::Dns
+                | Self::Compression
+                | Self::Deltas
+                | Self::Tokens
+                | Self::Patterns
         )
     }
 }

@@ -29,5 +29,7 @@ pub(crate) async fn sweep_caches<G: Gateway>(context: Weak<Context<G>>) {
             auditor.sweep();
         }
         context.acl_resolver.sweep(&context.gateway);
+        curia_syntax::go_regex::sweep();
+        context.verifier.sweep_patterns().await;
     }
 }

@@ -51,6 +51,8 @@ struct Fetcher {
 
 pub(crate) struct Verifier {
     thread: Rc<WorkerThread>,
+    /// Whether that thread has evaluated rules.
+    has_patterns: Cell<bool>,
     /// By the name of the method.
     fetchers: RefCell<BTreeMap<String, Rc<Fetcher>>>,
     permits: Permit,
@@ -87,6 +89,7 @@ impl Verifier {
     pub(crate) fn new() -> Self {
         Self {
             thread: WorkerThread::new("curia-login"),
+            has_patterns: Cell::new(false),
             fetchers: RefCell::default(),
             permits: Permit::default(),
             busy_until: Cell::new(Instant::now()),
@@ -99,6 +102,14 @@ impl Verifier {
         let mut recent = self.recent.borrow_mut();
         let old = recent.partition_point(|(at, _)| *at + Duration::from_secs(1) <= now);
         recent.drain(..old);
+    }
+
+    /// Sweeps the patterns that its thread has compiled for binding rules.
+    pub(crate) async fn sweep_patterns(&self) {
+        if self.has_patterns.get() {
+            // A thread that has ended keeps none.
+            let _ = self.thread.run(curia_syntax::go_regex::sweep).await;
+        }
     }
 
     /// Admits a login, or answers 429.
@@ -162,6 +173,7 @@ impl Verifier {
         claims: Value,
         datacenter: &str,
     ) -> Result<AclToken, HttpError> {
+        self.has_patterns.set(true);
         let (permit, bindings, datacenter) =
             (permit.clone(), bindings.clone(), datacenter.to_owned());
         let job = move || {

@@ -1,7 +1,7 @@
 //! Type-checks a filter expression against the shape of its rows and compiles it.
 //!
 //! Selectors become paths of steps, values are converted to the field's type, and regular expressions
-//! are compiled. This happens once per request, not once per row.
+//! are compiled or found in their cache. This happens once per request, not once per row.
 
 use super::{
     FILTER_REGEX_BYTES_MAX, FILTER_REGEXES_MAX, FilterError,

@@ -22,6 +22,10 @@ pub(super) struct Alphabet {
 }
 
 impl Alphabet {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.starts.capacity() * size_of::<u32>() + self.symbols.capacity() * size_of::<char>()
+    }
+
     /// `text` with each character beyond ASCII replaced by its symbol.
     pub(super) fn encode<'t>(&self, text: &'t str) -> Cow<'t, str> {
         if self.symbols.is_empty() || text.is_ascii() {
