@@ -123,6 +123,8 @@ pub(crate) enum Rows<D: InSchema> {
     Found(Found),
     /// Ranked.
     Sorted(vec::IntoIter<(u128, D::Row)>),
+    /// Those of several ranges, one after another.
+    Chained(VecDeque<Self>),
 }
 
 impl<D: InSchema> Rows<D> {
@@ -174,7 +176,41 @@ impl<D: InSchema> Rows<D> {
                 }
                 None => false,
             },
+            Self::Chained(parts) => {
+                let mut goes_on = true;
+                while goes_on && let Some(part) = parts.front_mut() {
+                    // A trait object, because each type of closure would compile this function again.
+                    let each: &mut dyn FnMut(&D::Row) -> bool = &mut |row| {
+                        goes_on = each(row);
+                        goes_on
+                    };
+                    if !part.scan(tables, each) {
+                        parts.pop_front();
+                    }
+                }
+                !goes_on
+            }
         }
+    }
+
+    /// Calls `each` with all rows if there are at most `rows_max`, and otherwise with some. Returns which it was.
+    pub fn has_at_most(
+        mut self,
+        tables: &Tables,
+        rows_max: usize,
+        mut each: impl FnMut(&D::Row),
+    ) -> bool {
+        let mut rows = 0;
+        let mut has_more = true;
+        while has_more && rows <= rows_max {
+            has_more = self.scan(tables, |row| {
+                each(row);
+                rows += 1;
+                rows <= rows_max
+            });
+        }
+        work::visited(rows / 4);
+        rows <= rows_max
     }
 }
 

@@ -84,7 +84,7 @@ fn listed<D: InSchema>(
 pub(super) fn nodes(tables: &Tables, narrowed: Rc<Narrowed>, within: &[u8]) -> Box<dyn Slices> {
     let rows = match &narrowed.address {
         Some(address) => Rows::<Nodes>::under_within(tables, &NODES_ADDRESS, address, within),
-        None => Rows::within(tables, within),
+        None => narrowed.candidates(tables, within, |node| Rows::within(tables, node)),
     };
     listed(
         tables,
@@ -122,7 +122,7 @@ pub(super) fn instances(
 ) -> Box<dyn Slices> {
     let rows = match &narrowed.address {
         Some(address) => Rows::<Services>::under_within(tables, &SERVICES_ADDRESS, address, within),
-        None => services(tables, &asked, within),
+        None => narrowed.candidates(tables, within, |node| services(tables, &asked, node)),
     };
     listed(
         tables,
@@ -148,7 +148,7 @@ pub(super) fn health(
     asked: Instances,
     within: &[u8],
 ) -> Box<dyn Slices> {
-    let rows = services(tables, &asked, within);
+    let rows = narrowed.candidates(tables, within, |node| services(tables, &asked, node));
     listed(
         tables,
         narrowed,
@@ -223,7 +223,9 @@ pub(super) fn checks_of_service(
     within: &[u8],
 ) -> Box<dyn Slices> {
     let query = [Arg::Text(service)];
-    let rows = Rows::<Checks>::under_within(tables, &CHECKS_SERVICE, &query, within);
+    let rows = narrowed.candidates(tables, within, |node| {
+        Rows::<Checks>::under_within(tables, &CHECKS_SERVICE, &query, node)
+    });
     checks(tables, narrowed, rows)
 }
 
@@ -234,10 +236,10 @@ pub(super) fn checks_in_state(
     within: &[u8],
 ) -> Box<dyn Slices> {
     let query = [Arg::Text(status)];
-    let rows = match status {
-        "any" => Rows::<Checks>::within(tables, within),
-        _ => Rows::<Checks>::under_within(tables, &CHECKS_STATUS, &query, within),
-    };
+    let rows = narrowed.candidates(tables, within, |node| match status {
+        "any" => Rows::<Checks>::within(tables, node),
+        _ => Rows::<Checks>::under_within(tables, &CHECKS_STATUS, &query, node),
+    });
     checks(tables, narrowed, rows)
 }
 

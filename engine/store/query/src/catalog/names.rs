@@ -23,7 +23,7 @@ use crate::{
 pub(super) fn list(tables: &Tables, narrowed: Rc<Narrowed>, only: Option<&str>) -> Box<dyn Slices> {
     let rows = match &narrowed.address {
         Some(address) => Rows::<Services>::under(tables, &SERVICES_ADDRESS, address),
-        None => Rows::all(tables),
+        None => narrowed.candidates(tables, &[], |node| Rows::within(tables, node)),
     };
     Box::new(Names {
         narrowed,

@@ -8,18 +8,26 @@ use curia_state::{
     RecordRow, Tables,
     index::Arg,
     records::{Coord, Coordinate, Service},
-    schema::COORDINATES_NODE,
+    schema::{COORDINATES_NODE, InSchema, NODES_META, Nodes},
+    tree::Keyed,
 };
 use curia_syntax::filter::{FILTER_REGEXES_MAX, Filter, FilterError, Selectable, Shape};
 use serde::{Deserialize, Serialize};
 
 use super::{InventoryQuery, layout::Layout, plan::Order, tally::Tallies};
-use crate::{append, list::FILTERED_ROWS, prepared::ServiceQuery, work};
+use crate::{
+    append,
+    list::{FILTERED_ROWS, Rows, SLICE_ROWS},
+    prepared::ServiceQuery,
+    work,
+};
 
 /// Length of an expression whose tests together cost as much as reading a row once, bytes.
 const FILTER_BYTES_PER_REREAD: usize = 1024;
 /// What a regular expression counts for. Most are faster, but one that fills its cache is far slower.
 const REREADS_PER_REGEX: usize = 4;
+/// Most pairs of `node_meta` that are tried in the index of nodes.
+const INDEXED_PAIRS_MAX: usize = 4;
 
 /// What narrows and orders an answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +117,31 @@ impl Narrowed {
             true => 1,
             false => FILTERED_ROWS,
         }
+    }
+
+    /// The rows to look at. `rows_of` finds those of the node with a primary key, or of all nodes for an empty one.
+    /// If `node_meta` selects few nodes of a long list, only their rows are read.
+    pub(super) fn candidates<D: InSchema>(
+        &self,
+        tables: &Tables,
+        within: &[u8],
+        rows_of: impl Fn(&[u8]) -> Rows<D>,
+    ) -> Rows<D> {
+        if self.node_meta.is_empty()
+            || !within.is_empty()
+            || rows_of(within).has_at_most(tables, SLICE_ROWS, |_| ())
+        {
+            return rows_of(within);
+        }
+        for pair in self.node_meta.iter().take(INDEXED_PAIRS_MAX) {
+            let mut nodes = Vec::new();
+            let found = Rows::<Nodes>::under(tables, &NODES_META, pair);
+            if found.has_at_most(tables, SLICE_ROWS, |node| nodes.push(node.clone())) {
+                work::visited(nodes.len());
+                return Rows::Chained(nodes.iter().map(|node| rows_of(node.key())).collect());
+            }
+        }
+        rows_of(within)
     }
 
     /// Whether a row of this node stays.

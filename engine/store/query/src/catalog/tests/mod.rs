@@ -2,6 +2,7 @@
 
 mod documents;
 mod filters;
+mod node_meta;
 pub(super) mod properties;
 
 use std::collections::BTreeSet;
