@@ -284,8 +284,8 @@ impl Agent {
         let is_check_update = matches!(request, AgentRequest::UpdateCheck { .. });
         let reads = matches!(
             request,
-            AgentRequest::Services
-                | AgentRequest::Checks
+            AgentRequest::Services { .. }
+                | AgentRequest::Checks { .. }
                 | AgentRequest::Counts
                 | AgentRequest::CheckOwner { .. }
                 | AgentRequest::Service { .. }
@@ -375,16 +375,15 @@ impl Agent {
     }
 
     async fn events_since(&self, name: &str, index: u64, wait_ms: u32) -> AgentReply {
-        let listing = || list_events(&self.events.borrow(), name);
         let differs = async {
-            while matches!(listing(), AgentReply::Events { index: now, .. } if now == index) {
+            while self.events.borrow().index(name) == index {
                 self.event_received.next().await;
             }
         };
         if index > 0 {
             timer::timeout(Duration::from_millis(wait_ms.into()), differs).await;
         }
-        listing()
+        list_events(&self.events.borrow(), name)
     }
 
     /// Wakes the tasks that depend on the registrations.

@@ -146,10 +146,18 @@ fn expression(text: &str) -> Result<Regex, RegexError> {
     Regex::new(text, FILTER_BYTES_MAX)
 }
 
+/// A recent event. It is rendered once, however many watchers list it.
+#[derive(Debug)]
+struct Recent {
+    id: String,
+    name: String,
+    json: Box<[u8]>,
+}
+
 /// The last events, and the Lamport clock.
 #[derive(Debug, Default)]
 pub struct Events {
-    last: VecDeque<UserEvent>,
+    last: VecDeque<Recent>,
     ltime: u64,
 }
 
@@ -169,17 +177,35 @@ impl Events {
         if self.last.len() == EVENTS_MAX {
             self.last.pop_front();
         }
-        self.last.push_back(event);
+        self.last.push_back(Recent {
+            json: event.encode().into(),
+            id: event.id,
+            name: event.name,
+        });
         true
     }
 
-    /// Events of this name, or all for an empty one, oldest first; and their index.
-    pub fn listing(&self, name: &str) -> (u64, Vec<&UserEvent>) {
-        let named = |event: &&UserEvent| name.is_empty() || event.name == name;
-        let found: Vec<&UserEvent> = self.last.iter().filter(named).collect();
+    fn named(&self, name: &str) -> impl DoubleEndedIterator<Item = &Recent> {
+        (self.last.iter()).filter(move |event| name.is_empty() || event.name == name)
+    }
+
+    /// The index of the [listing](Self::listing) of this name.
+    pub fn index(&self, name: &str) -> u64 {
         // Of none: not 0, which would be no index to wait with.
-        let index = found.last().map_or(1, |event| index_of(&event.id));
-        (index, found)
+        (self.named(name).next_back()).map_or(1, |event| index_of(&event.id))
+    }
+
+    /// The events of this name, or all for an empty one, as a JSON array, oldest first.
+    pub fn listing(&self, name: &str) -> Vec<u8> {
+        let mut parts: Vec<&[u8]> = vec![b"["];
+        for event in self.named(name) {
+            if parts.len() > 1 {
+                parts.push(b",");
+            }
+            parts.push(&event.json);
+        }
+        parts.push(b"]");
+        parts.concat()
     }
 }
 
@@ -202,28 +228,50 @@ mod tests {
         UserEvent::new(id, name, b"", filters).unwrap()
     }
 
+    fn listed(events: &Events, name: &str) -> (u64, Vec<UserEvent>) {
+        let found = serde_json::from_slice(&events.listing(name)).unwrap();
+        (events.index(name), found)
+    }
+
+    #[test]
+    fn the_index_of_a_name_changes_only_with_its_last_event() {
+        let mut events = Events::default();
+        let numbered = |number: usize, name| UserEvent {
+            id: format!("00000000-0000-0000-0000-{number:012x}"),
+            ..event(0, name, [""; 3])
+        };
+        events.insert(numbered(7, "a"));
+        for number in 1..EVENTS_MAX {
+            events.insert(numbered(1000 + number, "b"));
+        }
+        assert_eq!(listed(&events, "a"), (7, vec![numbered(7, "a")]));
+        events.insert(numbered(9, "b"));
+        assert_eq!(listed(&events, "a"), (1, vec![]));
+        assert_eq!([events.index("b"), events.index("")], [9, 9]);
+    }
+
     #[test]
     fn the_last_events_are_remembered_once_each() {
         let mut events = Events::default();
-        assert_eq!(events.listing(""), (1, vec![]));
+        assert_eq!(listed(&events, ""), (1, vec![]));
         for n in 0..=255 {
             assert!(events.insert(event(n, "a", [""; 3])));
         }
         assert!(!events.insert(event(7, "a", [""; 3])));
-        assert_eq!(events.listing("").1.len(), EVENTS_MAX);
+        assert_eq!(listed(&events, "").1.len(), EVENTS_MAX);
         let other = UserEvent {
             ltime: 40,
             id: "0191f3ab-00ff-4c2d-9e7a-0123456789ab".into(),
             ..event(0, "b", [""; 3])
         };
         events.insert(other);
-        let (index, found) = events.listing("");
+        let (index, found) = listed(&events, "");
         assert_eq!(
             (found.len(), &*found[0].id),
             (EVENTS_MAX, &*Uuid([1; 16]).to_string())
         );
         assert_eq!(index, 0x0191_f3ab_00ff_4c2d ^ 0x9e7a_0123_4567_89ab);
-        assert_eq!(events.listing("b").1.len(), 1);
+        assert_eq!(listed(&events, "b").1.len(), 1);
         assert_eq!(events.next_ltime(), 41);
     }
 

@@ -3,9 +3,12 @@
 //! An HTTP handler on any executor sends a parsed request and receives the reply as JSON. [`answer`] decides
 //! the effect of a request from the registrations and the time alone.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use curia_config::acl::Secret;
-use serde::Serialize;
+use curia_syntax::filter::{Filter, Selectable, Shape, shapes};
+use serde::{Serialize, Serializer};
 
 use crate::{
     events::{Events, UserEvent},
@@ -19,8 +22,11 @@ use crate::{
 /// One request.
 #[derive(Clone, Debug)]
 pub enum AgentRequest {
-    /// All services, by id.
-    Services,
+    /// The services, by id.
+    Services {
+        /// `?filter=`; empty for all.
+        filter: String,
+    },
     /// One service. With a hash, its answer waits until it has another one, or so long.
     Service {
         /// Its id.
@@ -30,8 +36,11 @@ pub enum AgentRequest {
         /// Longest wait, ms.
         wait_ms: u32,
     },
-    /// All checks, by id.
-    Checks,
+    /// The checks, by id.
+    Checks {
+        /// `?filter=`; empty for all.
+        filter: String,
+    },
     /// How a service is doing.
     HealthOf {
         /// Its id.
@@ -139,6 +148,15 @@ pub enum AgentReply {
         /// `X-Consul-ContentHash`; empty for none.
         hash: String,
     },
+    /// Services or checks.
+    Listing {
+        /// Those that pass the filter, as compact JSON.
+        json: Bytes,
+        /// The names of the others' services; the empty name for a check of the node.
+        left_out: Vec<String>,
+    },
+    /// The filter of a listing is invalid, for this cause.
+    InvalidFilter(String),
     /// Name of a check's service, empty for a check of the node; `None` if there is no such check.
     Owner(Option<String>),
     /// User events.
@@ -184,11 +202,9 @@ struct Counts {
 
 /// Events of a name, and their index.
 pub fn list_events(events: &Events, name: &str) -> AgentReply {
-    let (index, events) = events.listing(name);
-    let json = serde_json::to_vec(&events).expect("plain data into memory");
     AgentReply::Events {
-        index,
-        json: json.into(),
+        index: events.index(name),
+        json: events.listing(name).into(),
     }
 }
 
@@ -202,7 +218,22 @@ pub fn answer(
 ) -> AgentReply {
     use AgentRequest as Ask;
     let done = match request {
-        Ask::Services | Ask::Checks | Ask::Counts => return listing(local, datacenter, &request),
+        Ask::Services { filter } => {
+            let rows = local.services().iter().map(|(id, service)| {
+                (
+                    id,
+                    &*service.definition.name,
+                    ServiceRow::new(service, datacenter),
+                )
+            });
+            return listing(rows, &filter, &shapes::SERVICE);
+        }
+        Ask::Checks { filter } => {
+            let rows = (local.checks().iter())
+                .map(|(id, check)| (id, &*check.service_name, CheckRow::new(check, local.node())));
+            return listing(rows, &filter, &shapes::CHECK);
+        }
+        Ask::Counts => return counts(local),
         Ask::Service { id, .. } => {
             let Some(service) = local.services().get(&id) else {
                 return AgentReply::NoService(id);
@@ -257,39 +288,44 @@ pub fn answer(
     }
 }
 
-fn listing(local: &Local, datacenter: &str, request: &AgentRequest) -> AgentReply {
-    use std::collections::BTreeMap;
-    match request {
-        AgentRequest::Services => {
-            let rows: BTreeMap<_, _> = local
-                .services()
-                .iter()
-                .map(|(id, service)| (id, ServiceRow::new(service, datacenter)))
-                .collect();
-            AgentReply::document(200, &rows, "")
+/// The rows that pass a filter. Each comes with its id and the name of its service.
+fn listing<'a>(
+    rows: impl Iterator<Item = (&'a String, &'a str, impl Selectable + Serialize)>,
+    filter: &str,
+    shape: &Shape,
+) -> AgentReply {
+    let filter = match Filter::parse(filter, shape) {
+        Ok(filter) => filter,
+        Err(error) => return AgentReply::InvalidFilter(error.to_string()),
+    };
+    let mut left_out = BTreeSet::new();
+    let passing = rows.filter_map(|(id, service, row)| {
+        if filter.selects(&row) {
+            return Some((id, row));
         }
-        AgentRequest::Checks => {
-            let rows: BTreeMap<_, _> = local
-                .checks()
-                .iter()
-                .map(|(id, check)| (id, CheckRow::new(check, local.node())))
-                .collect();
-            AgentReply::document(200, &rows, "")
-        }
-        _ => {
-            let checks = local.checks().values();
-            let ttl = |kind: &str| kind == "ttl";
-            let runs = |kind: &str| matches!(kind, "http" | "tcp");
-            let kinds: Vec<&str> = checks.map(|check| check.definition.kind.name()).collect();
-            let counts = Counts {
-                services: local.services().len(),
-                checks: kinds.len(),
-                ttls: kinds.iter().filter(|kind| ttl(kind)).count(),
-                monitors: kinds.iter().filter(|kind| runs(kind)).count(),
-            };
-            AgentReply::document(200, &counts, "")
-        }
+        left_out.insert(service);
+        None
+    });
+    let mut json = Vec::new();
+    (serde_json::Serializer::new(&mut json).collect_map(passing)).expect("plain data into memory");
+    AgentReply::Listing {
+        json: json.into(),
+        left_out: left_out.into_iter().map(str::to_owned).collect(),
     }
+}
+
+fn counts(local: &Local) -> AgentReply {
+    let checks = local.checks().values();
+    let ttl = |kind: &str| kind == "ttl";
+    let runs = |kind: &str| matches!(kind, "http" | "tcp");
+    let kinds: Vec<&str> = checks.map(|check| check.definition.kind.name()).collect();
+    let counts = Counts {
+        services: local.services().len(),
+        checks: kinds.len(),
+        ttls: kinds.iter().filter(|kind| ttl(kind)).count(),
+        monitors: kinds.iter().filter(|kind| runs(kind)).count(),
+    };
+    AgentReply::document(200, &counts, "")
 }
 
 fn health_of(local: &Local, datacenter: &str, id: &str) -> AgentReply {

@@ -46,12 +46,42 @@ impl Notifier {
         }
     }
 
+    fn add(&self, sender: oneshot::Sender<()>) {
+        let mut waiting = self.0.borrow_mut();
+        if waiting.len() == waiting.capacity() {
+            // Drops the waiters that have gone. The reserve keeps these sweeps rare.
+            waiting.retain(|other| !other.is_canceled());
+            let live = waiting.len();
+            waiting.reserve(live);
+        }
+        waiting.push(sender);
+    }
+
     /// Waits for the next.
     pub async fn next(&self) {
         let (sender, receiver) = oneshot::channel();
-        self.0.borrow_mut().retain(|other| !other.is_canceled());
-        self.0.borrow_mut().push(sender);
+        self.add(sender);
         // The sender is dropped only after it has sent.
         let _ = receiver.await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::{block_on, poll_once};
+
+    use super::*;
+
+    #[test]
+    fn waiters_that_have_gone_are_forgotten_and_the_others_are_woken() {
+        let notifier = Notifier::default();
+        let mut stays = Box::pin(notifier.next());
+        assert_eq!(block_on(poll_once(&mut stays)), None);
+        for _ in 0..1000 {
+            assert_eq!(block_on(poll_once(notifier.next())), None);
+        }
+        assert!(notifier.0.borrow().len() <= 8);
+        notifier.notify_all();
+        assert_eq!(block_on(poll_once(stays)), Some(()));
     }
 }

@@ -49,6 +49,44 @@ fn the_agents_and_operators_endpoints_are_guarded() {
 }
 
 #[test]
+fn the_lists_of_the_agent_show_and_tell_nothing_hidden() {
+    const FILTERED: &str = "x-consul-results-filtered-by-acls";
+    let group = guarded(1, json!({}));
+    let server = &group.servers[0];
+    let rules = r#"service "web" { policy = "read" } event "web" { policy = "read" }"#;
+    let web = bearer(server, "web", rules);
+    for name in ["web", "db"] {
+        let service = json!({"Name": name, "Check": {"TTL": "1h"}}).to_string();
+        assert_eq!(
+            put(server, "/v1/agent/service/register", ROOT, service).status,
+            200
+        );
+        assert_eq!(
+            put(server, &format!("/v1/event/fire/{name}"), ROOT, "").status,
+            200
+        );
+    }
+    for list in ["services?filter=Service", "checks?filter=ServiceName"] {
+        for (name, shown) in [("web", 1), ("db", 0), ("none", 0)] {
+            let path = format!("/v1/agent/{list}=={name}");
+            let rows = get(server, &path, &web);
+            assert_eq!(rows.json().as_object().unwrap().len(), shown, "{path}");
+            assert_eq!(rows.header(FILTERED), "true", "{path}");
+            assert_ne!(get(server, &path, ROOT).header(FILTERED), "true", "{path}");
+        }
+    }
+    for (name, token, shown) in [
+        ("", ROOT, &["web", "db"][..]),
+        ("", &web, &["web"]),
+        ("web", &web, &["web"]),
+        ("db", &web, &[]),
+    ] {
+        let events = get(server, &format!("/v1/event/list?name={name}"), token);
+        assert_eq!(all(&events, &["Name"]), shown, "{name}");
+    }
+}
+
+#[test]
 fn services_of_the_agent_are_guarded_by_their_names() {
     let group = guarded(1, json!({}));
     let server = &group.servers[0];

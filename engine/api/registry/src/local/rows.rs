@@ -6,7 +6,11 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use curia_state::{locality, locality::Locality};
-use curia_syntax::durations::print_duration;
+use curia_syntax::{
+    durations::print_duration,
+    filter::{Selectable, Selector},
+    selectable,
+};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -20,11 +24,37 @@ pub struct AddressRow<'a> {
     port: u16,
 }
 
+selectable! { AddressRow<'_>, row:
+    "Address" => row.address,
+    "Port" => i64::from(row.port),
+}
+
+/// Tagged addresses.
+#[derive(Debug, Serialize)]
+struct Addresses<'a>(BTreeMap<&'a str, AddressRow<'a>>);
+
+impl Addresses<'_> {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Selectable for Addresses<'_> {
+    fn holds(&self, selector: Selector<'_>) -> bool {
+        selector.map(self.is_empty(), |tag| self.0.get(tag))
+    }
+}
+
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct WeightsRow {
     passing: u16,
     warning: u16,
+}
+
+selectable! { WeightsRow, weights:
+    "Passing" => i64::from(weights.passing),
+    "Warning" => i64::from(weights.warning),
 }
 
 fn none<T: Default + PartialEq>(value: &T) -> bool {
@@ -46,8 +76,8 @@ pub struct ServiceRow<'a> {
     address: &'a str,
     #[serde(skip_serializing_if = "none")]
     socket_path: &'a str,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    tagged_addresses: BTreeMap<&'a str, AddressRow<'a>>,
+    #[serde(skip_serializing_if = "Addresses::is_empty")]
+    tagged_addresses: Addresses<'a>,
     weights: WeightsRow,
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -59,6 +89,23 @@ pub struct ServiceRow<'a> {
     datacenter: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<Locality>,
+}
+
+selectable! { ServiceRow<'_>, row:
+    "Address" => row.address,
+    "Connect" => row.connect,
+    "Datacenter" => row.datacenter,
+    "EnableTagOverride" => row.enable_tag_override,
+    "ID" => row.id,
+    "Kind" => row.kind,
+    "Meta" => row.meta,
+    "Port" => i64::from(row.port),
+    "Proxy" => row.proxy,
+    "Service" => row.service,
+    "SocketPath" => row.socket_path,
+    "TaggedAddresses" => row.tagged_addresses,
+    "Tags" => row.tags,
+    "Weights" => row.weights,
 }
 
 impl<'a> ServiceRow<'a> {
@@ -81,7 +128,7 @@ impl<'a> ServiceRow<'a> {
             port: service.port,
             address: &service.address,
             socket_path: &service.socket_path,
-            tagged_addresses: service.tagged_addresses.iter().map(address).collect(),
+            tagged_addresses: Addresses(service.tagged_addresses.iter().map(address).collect()),
             weights: WeightsRow {
                 passing: service.weights.passing,
                 warning: service.weights.warning,
@@ -125,6 +172,21 @@ pub struct CheckRow<'a> {
     definition: BTreeMap<(), ()>,
     create_index: u64,
     modify_index: u64,
+}
+
+selectable! { CheckRow<'_>, row:
+    "CheckID" => row.check_id,
+    "Interval" => row.interval,
+    "Name" => row.name,
+    "Node" => row.node,
+    "Notes" => row.notes,
+    "Output" => row.output,
+    "ServiceID" => row.service_id,
+    "ServiceName" => row.service_name,
+    "ServiceTags" => row.service_tags,
+    "Status" => row.status,
+    "Timeout" => row.timeout,
+    "Type" => row.r#type,
 }
 
 /// How long as Go writes it; empty for nothing.
@@ -185,15 +247,7 @@ impl<'a> ServiceHealth<'a> {
 
     /// Of the service with this id: its own checks and those of the node.
     pub fn of(local: &'a Local, service: &'a Service, datacenter: &'a str) -> Self {
-        let id = &service.definition.id;
-        let checks: Vec<&Check> = local
-            .checks
-            .values()
-            .filter(|check| {
-                let of = &check.definition.service_id;
-                of == id || of.is_empty()
-            })
-            .collect();
+        let checks = local.checks_with_those_of_node(&service.definition.id);
         Self {
             aggregated_status: aggregated(&checks),
             service: Some(ServiceRow::new(service, datacenter)),

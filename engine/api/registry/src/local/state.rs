@@ -335,9 +335,11 @@ impl Local {
             definition,
         };
         let deadline_ms = check.expiry_ms(now_ms);
-        self.timers
-            .set(&id, before.and_then(|b| b.deadline_ms), deadline_ms);
-        if deadline_ms.is_some() {
+        let former_deadline_ms = before.and_then(|before| before.deadline_ms);
+        self.timers.set(&id, former_deadline_ms, deadline_ms);
+        // A reload restarts the TTL, but is no sign of life: as in Consul, the file keeps the expiry of the last one.
+        let is_reloaded = same && origin == Origin::Configuration;
+        if deadline_ms.is_some() && !is_reloaded {
             self.dirty.insert(Place::Status(id.clone()));
         }
         self.insert_check(Check {
@@ -627,6 +629,16 @@ impl Local {
         ids.map(|id| &self.checks[id])
     }
 
+    /// The checks of a service and those of the node, in the order of their ids.
+    pub(super) fn checks_with_those_of_node<'a>(&'a self, service_id: &'a str) -> Vec<&'a Check> {
+        let mut checks = Vec::from_iter(self.checks_of(""));
+        if !service_id.is_empty() {
+            checks.extend(self.checks_of(service_id));
+            checks.sort_by_key(|check| &check.definition.id);
+        }
+        checks
+    }
+
     pub(super) fn touch(&mut self, place: Place) {
         match &place {
             Place::Service(id) => self.moved(Item::Service(id.clone())),
@@ -680,11 +692,9 @@ impl Local {
             let why = format!("Service {service_id} could not be found on node {node}");
             return (Status::Critical, why);
         }
-        let relevant = self.checks.values().filter(|check| {
-            let of = &check.definition.service_id;
-            let alias = matches!(check.definition.kind, CheckKind::Alias { .. });
-            (of.is_empty() || of == service_id) && !alias
-        });
+        let checks = self.checks_with_those_of_node(service_id).into_iter();
+        let relevant =
+            checks.filter(|check| !matches!(check.definition.kind, CheckKind::Alias { .. }));
         let worst = relevant.max_by_key(|check| check.status);
         match worst {
             None => (Status::Passing, "No checks found.".into()),

@@ -16,6 +16,22 @@ pub trait Selectable {
     fn holds(&self, selector: Selector<'_>) -> bool;
 }
 
+/// Implements [`Selectable`] for a struct, from the selectable names and their values.
+#[macro_export]
+macro_rules! selectable {
+    ($type:ty, $row:ident: $($name:literal => $value:expr,)*) => {
+        impl $crate::filter::Selectable for $type {
+            fn holds(&self, selector: $crate::filter::Selector<'_>) -> bool {
+                let ($row, (name, selector)) = (self, selector.field());
+                match name {
+                    $($name => $value.holds(selector),)*
+                    _ => selector.absent(),
+                }
+            }
+        }
+    };
+}
+
 /// One test of a filter, with the remaining path to its field.
 #[derive(Clone, Copy, Debug)]
 pub struct Selector<'f> {

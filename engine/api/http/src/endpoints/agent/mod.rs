@@ -10,7 +10,7 @@ mod metrics;
 mod monitor;
 mod statsd;
 
-use bytes::Bytes;
+use curia_acl::{Access, Resource};
 use curia_config::acl::Secret;
 use curia_gateway::Gateway;
 use curia_io::random::random_uuid;
@@ -22,7 +22,7 @@ use curia_registry::{
     tokens::{TOKEN_BYTES_MAX, TokenKind},
 };
 use curia_syntax::{
-    filter::{Filter, Shape, shapes},
+    filter::{Filter, shapes},
     go_compat::quote,
 };
 use http::{HeaderName, HeaderValue, Method, StatusCode};
@@ -92,8 +92,8 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         }
         ("check", verb) => update_check(call, verb, id).await,
         ("health", _) => health(call, &id).await,
-        ("services", _) => listing(call, AgentRequest::Services, &shapes::SERVICE).await,
-        ("checks", _) => listing(call, AgentRequest::Checks, &shapes::CHECK).await,
+        ("services", _) => listing(call, |filter| AgentRequest::Services { filter }).await,
+        ("checks", _) => listing(call, |filter| AgentRequest::Checks { filter }).await,
         ("token", _) => set_token(call, argument).await,
         ("join", _) => membership::join(call, argument).await,
         ("leave", _) => membership::leave(call).await,
@@ -200,9 +200,10 @@ fn replied<G: Gateway>(call: &Call<'_, G>, reply: AgentReply) -> Outcome<G> {
         AgentReply::TokenNotKept(why) => Err(HttpError::internal(format!(
             "failed to persist tokens: {why}; the token was not changed"
         ))),
-        AgentReply::Events { .. } | AgentReply::Owner(_) => Err(HttpError::internal(
-            "internal error: the answer to another request",
-        )),
+        AgentReply::InvalidFilter(why) => Err(HttpError::internal(why)),
+        AgentReply::Events { .. } | AgentReply::Listing { .. } | AgentReply::Owner(_) => Err(
+            HttpError::internal("internal error: the answer to another request"),
+        ),
         AgentReply::Gone => Err(HttpError::internal("the agent does not answer")),
     }
 }
@@ -408,7 +409,7 @@ pub(crate) async fn event<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outc
     }
 }
 
-async fn events<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+async fn events<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let name = call.params.get("name").unwrap_or_default().to_owned();
     let wait_ms = call.params.wait_ms()?;
     // Event indexes are not Raft indexes, so any number is valid.
@@ -429,6 +430,15 @@ async fn events<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     };
     match reply {
         AgentReply::Events { index, json } => {
+            let principal = call.principal_now().await?;
+            let sees_all = match &*name {
+                "" => principal.may_read_all(Resource::Event),
+                name => principal.may(Resource::Event, name.as_bytes(), Access::Read),
+            };
+            if sees_all {
+                // Otherwise the ACL filter parses the list for each watcher.
+                call.acl_filtered.set(Some(false));
+            }
             Ok(Reply::json(Content::Whole(call.styled(json))).index(index))
         }
         reply => replied(&call, reply),
@@ -438,46 +448,25 @@ async fn events<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 /// The agent's services or checks by id, with `?filter=` applied.
 async fn listing<G: Gateway>(
     mut call: Call<'_, G>,
-    request: AgentRequest,
-    shape: &Shape,
+    request: fn(String) -> AgentRequest,
 ) -> Outcome<G> {
-    let filter = call.params.get("filter").unwrap_or_default();
-    let filter =
-        Filter::parse(filter, shape).map_err(|error| HttpError::internal(error.to_string()))?;
+    let filter = call.params.get("filter").unwrap_or_default().to_owned();
     call.acquire(false)?;
-    let reply = call.context.gateway.agent(request).await;
-    let reply = match reply {
-        AgentReply::Document { json, .. } if !filter.is_empty() => {
-            // ACLs apply first, so that `?filter=` cannot probe hidden rows.
-            let seen = call
-                .acl_filtered(false, json.into(), None)
-                .await?
-                .whole()
-                .await?;
-            AgentReply::Document {
-                status: 200,
-                json: filtered(&seen, &filter),
-                word: String::new(),
-                hash: String::new(),
-            }
-        }
-        reply => reply,
+    let (json, left_out) = match call.context.gateway.agent(request(filter)).await {
+        AgentReply::Listing { json, left_out } => (json, left_out),
+        reply => return replied(&call, reply),
     };
-    replied(&call, reply)
-}
-
-/// The members of a JSON object that match `filter`.
-fn filtered(json: &[u8], filter: &Filter) -> Bytes {
-    let rows: std::collections::BTreeMap<String, Box<serde_json::value::RawValue>> =
-        serde_json::from_slice(json).expect("it was just written");
-    let passes = |row: &serde_json::value::RawValue| {
-        serde_json::from_str(row.get()).is_ok_and(|row| filter.matches(&row))
-    };
-    let rows: std::collections::BTreeMap<_, _> =
-        rows.into_iter().filter(|(_, row)| passes(row)).collect();
-    serde_json::to_vec(&rows)
-        .expect("plain data into memory")
-        .into()
+    let seen = call.acl_filtered(false, json.into(), None).await?;
+    let json = seen.whole().await?;
+    let principal = call.principal().await?;
+    // The header must not depend on `?filter=`, which could otherwise probe hidden rows.
+    if let auth::Permission::Filter(acl_filter) = call.need
+        && principal.reports_filtering()
+        && acl_filter.hides_any(&principal, &call.context.info.node_name, &left_out)
+    {
+        call.acl_filtered.set(Some(true));
+    }
+    Ok(Reply::json(Content::Whole(call.styled(json))))
 }
 
 /// Whether the client wants plain text instead of JSON. The header has precedence, as in Consul.

@@ -1,6 +1,7 @@
 //! Tests of registrations against a simple model across restarts, of golden files and of error texts.
 
 mod definitions;
+mod filters;
 mod newer_kinds;
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
@@ -808,5 +809,26 @@ fn what_clients_add_to_configured_services_outlives_a_restart_and_a_reload() {
         names,
         ["_service_maintenance:db", "added"],
         "needless files go"
+    );
+}
+
+#[test]
+fn a_reload_writes_only_the_files_of_what_has_changed() {
+    let mut local = Local::new("n1");
+    let mut reload = |now_ms, ttl_s| {
+        let services = vec![service("db", 1, &[60]), service("web", 1, &[ttl_s])];
+        assert_eq!(local.configure(now_ms, services, vec![]), []);
+        let files = local.take_dirty(now_ms, EPOCH_MS + now_ms).into_iter();
+        let written = files.filter(|file| file.bytes.is_some());
+        (
+            Vec::from_iter(written.map(|file| file.place)),
+            local.next_deadline_ms(),
+        )
+    };
+    assert_eq!(reload(0, 60).0.len(), 2);
+    assert_eq!(reload(5_000, 60), (vec![], Some(65_000)));
+    assert_eq!(
+        reload(6_000, 30),
+        (vec![Place::Status("service:web".into())], Some(36_000))
     );
 }

@@ -3,25 +3,13 @@
 //! Invariant: a filter selects a row exactly if it matches the row's JSON (`tests/filters.rs`).
 
 use curia_state::records::{ServiceAddress, Weights};
-use curia_syntax::filter::{Selectable, Selector};
+use curia_syntax::{
+    filter::{Selectable, Selector},
+    selectable,
+};
 use serde_json::Value;
 
 use super::{Addresses, Embedded, ShownCheck, ShownInstance, ShownNode, ShownService};
-
-/// Implements [`Selectable`] for a struct, from the selectable names and their values.
-macro_rules! selectable {
-    ($type:ty, $row:ident: $($name:literal => $value:expr,)*) => {
-        impl Selectable for $type {
-            fn holds(&self, selector: Selector<'_>) -> bool {
-                let ($row, (name, selector)) = (self, selector.field());
-                match name {
-                    $($name => $value.holds(selector),)*
-                    _ => selector.absent(),
-                }
-            }
-        }
-    };
-}
 
 selectable! { ShownNode<'_>, node:
     "Address" => node.address,
