@@ -54,6 +54,30 @@ fn what_was_exported_is_imported() {
 }
 
 #[test]
+fn an_import_on_several_shards_writes_batches() {
+    let dev = Dev::start_with(&["-shards=4"]);
+    wait_for("a leader", || {
+        let listed = dev.run(&["kv", "get", "-recurse"]);
+        check(listed.code == Some(0), || listed.err)
+    });
+    let entry = |number, value| format!(r#"{{"key":"user{number:03}/name","value":"{value}"}}"#);
+    let mut entries = Vec::from_iter((0..600).map(|number| entry(number, "djE=")));
+    entries.push(entry(0, "djI="));
+    let imported = dev.run_with(&format!("[{}]", entries.join(",")), &["kv", "import", "-"]);
+    assert_eq!((imported.code, &*imported.err), (Some(0), ""));
+    assert_eq!(imported.out.lines().count(), 601);
+    assert_eq!(dev.value("user000/name").unwrap(), "v2");
+    // The listing is longer than a piece of the output.
+    let listing = dev
+        .run(&["kv", "get", "-recurse", "-format=json", "user"])
+        .out;
+    let rows: Vec<serde_json::Value> = serde_json::from_str(&listing).unwrap();
+    assert!(rows.len() == 600 && listing.len() > 64 * 1024);
+    let indexes = rows.iter().map(|row| row["ModifyIndex"].as_u64());
+    assert!(std::collections::BTreeSet::from_iter(indexes).len() <= 16);
+}
+
+#[test]
 fn an_error_in_a_json_service_file_names_json() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("web.json");

@@ -2,7 +2,7 @@
 //!
 //! Consul sends one write per key. This command sends up to [`BATCH_OPS_MAX`] keys in one transaction,
 //! which is one log entry, so a million keys take minutes instead of hours. A failed import reports the
-//! key that it reached, and can be rerun because it writes the same values.
+//! key that it reached, and can be rerun because it writes the same values. Keys of several shards are written shard by shard.
 
 use std::{collections::HashMap, io::IsTerminal, time::Duration};
 
@@ -20,7 +20,10 @@ use super::{
     fail, from_base64,
     post::{post, ttl_of_copy},
     read_data,
-    restore::current::{UNPRINTABLE, path_of},
+    restore::{
+        current::{UNPRINTABLE, path_of},
+        placement::find_placement,
+    },
 };
 use crate::{
     client::{Client, Reply, check_key, flags::ClientFlags, pair},
@@ -96,17 +99,19 @@ pub(super) fn run(flags: &KvImport) -> Result<(), CliError> {
             ));
         }
     };
-    let entries = entries(&data, &flags.prefix)?;
+    let mut entries = entries(&data, &flags.prefix)?;
     let client = Client::new(&flags.client)?;
     let bar = progress(entries.len());
+    let mut written = 0;
     for batch in batches(&entries) {
-        write(&client, batch)?;
-        let lines: Vec<String> = batch
-            .iter()
-            .map(|entry| format!("Imported: {}", escape_controls(&entry.key)))
-            .collect();
-        bar.suspend(|| say(lines.join("\n")))?;
-        bar.inc(batch.len() as u64);
+        if !write_together(&client, batch)? {
+            break;
+        }
+        report(batch, &bar)?;
+        written += batch.len();
+    }
+    if written < entries.len() {
+        write_by_shard(&client, &flags.client, &mut entries[written..], &bar)?;
     }
     bar.finish_and_clear();
     if let Some(entry) = entries.iter().find(|entry| check_key(&entry.key).is_err()) {
@@ -280,9 +285,48 @@ struct Op<'a> {
     kv: Set<'a>,
 }
 
-fn write(client: &Client, batch: &[Entry]) -> Result<(), CliError> {
+/// Writes the entries from a refused batch on. Its usual cause is that a transaction must stay within one shard.
+fn write_by_shard(
+    client: &Client,
+    flags: &ClientFlags,
+    entries: &mut [Entry],
+    bar: &ProgressBar,
+) -> Result<(), CliError> {
+    // Without it the import is only slower.
+    let placement = find_placement(client, flags, "").unwrap_or_default();
+    let shard = |entry: &Entry| placement.shard_of(entry.key.as_bytes()).0;
+    // The sort is stable, so the last entry of a key still wins.
+    entries.sort_by_cached_key(shard);
+    let shards = entries.chunk_by(|one, next| shard(one) == shard(next));
+    for batch in shards.flat_map(batches) {
+        // Too much for a server with tighter limits; or one of them is refused, and is to be named.
+        if !write_together(client, batch)? {
+            batch
+                .iter()
+                .try_for_each(|entry| write_one(client, entry))?;
+        }
+        report(batch, bar)?;
+    }
+    Ok(())
+}
+
+fn report(written: &[Entry], bar: &ProgressBar) -> Result<(), CliError> {
+    let lines: Vec<String> = written
+        .iter()
+        .map(|entry| format!("Imported: {}", escape_controls(&entry.key)))
+        .collect();
+    bar.suspend(|| say(lines.join("\n")))?;
+    bar.inc(written.len() as u64);
+    Ok(())
+}
+
+/// Writes a batch with one request. Returns false if the server has refused the transaction.
+fn write_together(client: &Client, batch: &[Entry]) -> Result<bool, CliError> {
     let [first, .., last] = batch else {
-        return batch.iter().try_for_each(|entry| write_one(client, entry));
+        batch
+            .iter()
+            .try_for_each(|entry| write_one(client, entry))?;
+        return Ok(true);
     };
     let failed = format!(
         "Error! Failed writing data for keys {} to {}",
@@ -291,9 +335,8 @@ fn write(client: &Client, batch: &[Entry]) -> Result<(), CliError> {
     );
     let reply = transact(client, batch).context(&failed)?;
     match reply.status {
-        // Too much for a server with tighter limits; or one of them is refused, and is to be named.
-        400..500 => batch.iter().try_for_each(|entry| write_one(client, entry)),
-        _ => reply.success().map(drop).context(&failed),
+        400..500 => Ok(false),
+        _ => reply.success().map(|_| true).context(&failed),
     }
 }
 

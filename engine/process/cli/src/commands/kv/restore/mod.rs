@@ -11,6 +11,7 @@
 //! meanwhile therefore stays as it is, and any request can be repeated.
 
 pub(super) mod current;
+pub(super) mod placement;
 mod plan;
 mod source;
 mod write;

@@ -5,7 +5,7 @@
 use std::{
     collections::BTreeMap,
     fmt, mem,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Mutex, OnceLock},
     thread,
     time::Duration,
 };
@@ -14,17 +14,18 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use curia_archive::keys::ArchivedKey;
 use curia_runtime::monitor::line::escape_controls;
 use serde::Deserialize;
-use serde_json::{Value, json};
-use wire::{Placement, limits::SHARDS_MAX};
+use serde_json::json;
+use wire::Placement;
 
 use super::{
     current::{UNPRINTABLE, get, path_of},
     is_denial,
+    placement::find_placement,
     plan::{Write, is_equal},
     report_failure, with_retries,
 };
 use crate::{
-    client::{Client, flags::ClientFlags, load, pair},
+    client::{Client, flags::ClientFlags, pair},
     commands::{kv::post::ttl_of_copy, snapshot::progress::Progress},
     error::{CliError, Context},
 };
@@ -35,8 +36,6 @@ const BATCH_OPS_MAX: usize = 128;
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Requests in flight. More would delay the cluster's other writes.
 const WRITERS: usize = 4;
-/// Keys of a transaction that tests a number of shards.
-const PROBE_KEYS: usize = 16;
 
 /// The keys that were written, and those that failed.
 #[derive(Default)]
@@ -91,41 +90,6 @@ pub(super) fn all(
         }
     });
     error.into_inner().map_or(Ok(()), Err)
-}
-
-/// The placement of the keys below `prefix`. A wrong result costs only speed.
-fn find_placement(
-    client: &Client,
-    flags: &ClientFlags,
-    prefix: &str,
-) -> Result<Placement, CliError> {
-    let agent = client.load_agent(&flags.tls).ok().map(Arc::new);
-    match agent.and_then(|agent| load::placement(&agent, flags).ok()) {
-        Some(told) => Ok(told),
-        None if Placement::new(2).spans_shards(prefix.as_bytes()) => {
-            guess_shards(client).map(Placement::new)
-        }
-        None => Ok(Placement::default()),
-    }
-}
-
-/// For another datacenter, or behind a proxy that passes no native protocol: the least number of shards for which the
-/// cluster accepts a read of keys that would share one.
-fn guess_shards(client: &Client) -> Result<u16, CliError> {
-    for shards in 1..=SHARDS_MAX as u16 {
-        let ops = probe(shards).map(|key| json!({"KV": {"Verb": "get-or-empty", "Key": key}}));
-        let body = Value::from_iter(ops).to_string();
-        if with_retries(|| client.put("/v1/txn", &[], body.as_bytes()))?.status != 400 {
-            return Ok(shards);
-        }
-    }
-    Ok(1)
-}
-
-fn probe(shards: u16) -> impl Iterator<Item = String> {
-    let keys = (0..u32::MAX).map(|number| format!("curia-shard-probe-{number}"));
-    keys.filter(move |key| Placement::new(shards).shard_of(key.as_bytes()).0 == 0)
-        .take(PROBE_KEYS)
 }
 
 /// Groups writes by their shard. A key that is too long for a batch, or is not UTF-8, stands alone.
