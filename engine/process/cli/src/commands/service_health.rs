@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use clap::Args;
 use curia_registry::local::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use curia_runtime::monitor::line::escape_controls;
-use serde::Deserialize;
-use serde_json::Value;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::value::RawValue;
 
 use crate::{
     client::{Client, flags::ClientFlags, path_of},
@@ -89,37 +89,42 @@ pub(super) fn run(flags: &HealthFlags) -> Result<(), CliError> {
         args => Some(only(args, "NAME")?),
     };
     let client = Client::new(&flags.client)?;
-    let list = |path: &str| -> Result<Vec<Value>, CliError> {
+    if is_json {
+        return say_json(&entries::<Box<RawValue>>(&client, name)?);
+    }
+    if let Some(name) = name {
+        let instances: Vec<Instance> = entries(&client, Some(name))?;
+        if !instances.is_empty() {
+            return say(report(&instances).trim_end());
+        }
+        note(format_args!(
+            "The service {name:?} has no instances; `curia catalog services` lists the services"
+        ));
+    } else {
+        let checks: Vec<Check> = entries(&client, None)?;
+        if !checks.is_empty() {
+            return say(failures(checks.iter()).trim_end());
+        }
+        note("No check is critical or has a warning");
+    }
+    Ok(())
+}
+
+/// The instances of a service, or without one all failing checks.
+fn entries<T: DeserializeOwned>(
+    client: &Client,
+    service: Option<&str>,
+) -> Result<Vec<T>, CliError> {
+    let list = |path: &str| -> Result<Vec<T>, CliError> {
         let entries = client.list(path, &[]).and_then(|reply| reply.json());
         entries.context(FAILED)
     };
-    let entries = match name {
-        Some(name) => list(&path_of("/v1/health/service", name))?,
-        None => [
-            list("/v1/health/state/critical")?,
-            list("/v1/health/state/warning")?,
-        ]
-        .concat(),
-    };
-    if is_json {
-        return say_json(&entries);
+    if let Some(name) = service {
+        return list(&path_of("/v1/health/service", name));
     }
-    match name {
-        Some(name) if entries.is_empty() => note(format_args!(
-            "The service {name:?} has no instances; `curia catalog services` lists the services"
-        )),
-        None if entries.is_empty() => note("No check is critical or has a warning"),
-        Some(_) => {
-            let instances: Vec<Instance> =
-                serde_json::from_value(entries.into()).context(FAILED)?;
-            say(report(&instances).trim_end())?;
-        }
-        None => {
-            let checks: Vec<Check> = serde_json::from_value(entries.into()).context(FAILED)?;
-            say(failures(checks.iter()).trim_end())?;
-        }
-    }
-    Ok(())
+    let mut checks = list("/v1/health/state/critical")?;
+    checks.extend(list("/v1/health/state/warning")?);
+    Ok(checks)
 }
 
 /// A table of the instances, followed by their failing checks.

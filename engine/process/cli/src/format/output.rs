@@ -2,7 +2,7 @@
 //!
 //! A closed pipe (`curia … | head`) ends the output, not the command.
 
-use std::{fmt::Display, io, io::Write};
+use std::{borrow::Cow, fmt::Display, io, io::Write};
 
 use clap::Args;
 use rustix::{
@@ -12,6 +12,9 @@ use rustix::{
 use serde::Serialize;
 
 use crate::error::CliError;
+
+/// A long document is written in pieces of this length, bytes.
+const PIECE_BYTES: usize = 64 * 1024;
 
 /// The output format of a command.
 #[derive(Args, Debug, Default)]
@@ -73,12 +76,22 @@ pub(crate) fn say(text: impl AsRef<str>) -> Result<(), CliError> {
 pub(crate) fn say_json(value: &impl Serialize) -> Result<(), CliError> {
     let json = serde_json::to_string(value)
         .map_err(|error| CliError(format!("Error! cannot write the output: {error}")))?;
-    say(indented(&json, "    "))
+    say_document(json.as_bytes())
 }
 
 /// Writes a JSON response to standard output, indented.
 pub(crate) fn say_document(body: &[u8]) -> Result<(), CliError> {
-    say(indented(&String::from_utf8_lossy(body), "    "))
+    // The lossy conversion is several times slower.
+    let json = str::from_utf8(body).map_or_else(|_| String::from_utf8_lossy(body), Cow::from);
+    let mut indenter = Indenter::new("    ");
+    for token in tokens(&json) {
+        indenter.push(token);
+        if indenter.out.len() >= PIECE_BYTES {
+            write_out(indenter.out.as_bytes())?;
+            indenter.out.clear();
+        }
+    }
+    say(indenter.out)
 }
 
 /// Writes one line, or several, to standard error. A failure is ignored, because a full log disk or a closed terminal
@@ -126,75 +139,90 @@ pub(crate) fn pairs<'a>(
 
 /// A JSON document without the white space between its parts.
 pub(crate) fn compact(json: &str) -> String {
-    let mut out = String::with_capacity(json.len());
-    let mut inside = Inside::default();
-    out.extend(
-        json.chars()
-            .filter(|char| inside.string(*char) || !char.is_ascii_whitespace()),
-    );
-    out
+    tokens(json).collect()
 }
 
 /// A JSON document indented as Go's `json.MarshalIndent` does; names stay in their order, which a
 /// map of `serde_json` would not keep.
 pub(crate) fn indented(json: &str, unit: &str) -> String {
-    let json = compact(json);
-    let mut out = String::with_capacity(json.len() * 2);
-    let mut inside = Inside::default();
-    let mut depth = 0;
-    let mut chars = json.chars().peekable();
-    let line = |out: &mut String, depth: usize| {
-        out.push('\n');
-        out.extend(std::iter::repeat_n(unit, depth));
-    };
-    while let Some(char) = chars.next() {
-        if inside.string(char) {
-            out.push(char);
-            continue;
-        }
-        match char {
-            '{' | '[' => {
-                out.push(char);
-                if let Some(close) = chars.next_if(|next| matches!(next, '}' | ']')) {
-                    out.push(close);
-                } else {
-                    depth += 1;
-                    line(&mut out, depth);
-                }
+    let mut indenter = Indenter::new(unit);
+    tokens(json).for_each(|token| indenter.push(token));
+    indenter.out
+}
+
+/// The strings, literals and punctuation marks of a JSON document.
+fn tokens(mut json: &str) -> impl Iterator<Item = &str> {
+    let is_mark = |byte: u8| matches!(byte, b'{' | b'}' | b'[' | b']' | b',' | b':');
+    std::iter::from_fn(move || {
+        json = json.trim_ascii_start();
+        let bytes = json.as_bytes();
+        let end = match *bytes.first()? {
+            b'"' => string_end(bytes),
+            byte if is_mark(byte) => 1,
+            _ => {
+                let ends =
+                    |byte: &u8| is_mark(*byte) || *byte == b'"' || byte.is_ascii_whitespace();
+                bytes.iter().position(ends).unwrap_or(bytes.len())
             }
-            '}' | ']' => {
-                depth -= 1;
-                line(&mut out, depth);
-                out.push(char);
-            }
-            ',' => {
-                out.push(char);
-                line(&mut out, depth);
-            }
-            ':' => out.push_str(": "),
-            _ => out.push(char),
+        };
+        let (token, rest) = json.split_at(end);
+        json = rest;
+        Some(token)
+    })
+}
+
+/// The length of the string that `json` starts with, quotes included.
+fn string_end(json: &[u8]) -> usize {
+    let mut at = 1;
+    while at < json.len() {
+        match json[at] {
+            b'"' => return at + 1,
+            b'\\' => at += 2,
+            _ => at += 1,
         }
     }
-    out
+    json.len()
 }
 
-/// Whether a character of a document belongs to a string, quotes included.
-#[derive(Default)]
-struct Inside {
-    string: bool,
-    escaped: bool,
+/// Writes the tokens of a document with line breaks and indentation.
+struct Indenter<'u> {
+    unit: &'u str,
+    depth: usize,
+    /// The first byte of the last token.
+    last: u8,
+    out: String,
 }
 
-impl Inside {
-    fn string(&mut self, char: char) -> bool {
-        let was = self.string;
-        match char {
-            _ if self.escaped => self.escaped = false,
-            '\\' if self.string => self.escaped = true,
-            '"' => self.string = !self.string,
+impl<'u> Indenter<'u> {
+    fn new(unit: &'u str) -> Self {
+        Self {
+            unit,
+            depth: 0,
+            last: 0,
+            out: String::new(),
+        }
+    }
+
+    fn push(&mut self, token: &str) {
+        let first = token.as_bytes()[0];
+        let closes = matches!(first, b'}' | b']');
+        self.depth = self.depth.saturating_sub(closes.into());
+        let starts_line = match self.last {
+            b'{' | b'[' => !closes,
+            b',' => true,
+            _ => closes,
+        };
+        if starts_line {
+            self.out.push('\n');
+            (0..self.depth).for_each(|_| self.out.push_str(self.unit));
+        }
+        self.out.push_str(token);
+        match first {
+            b'{' | b'[' => self.depth += 1,
+            b':' => self.out.push(' '),
             _ => {}
         }
-        was || self.string
+        self.last = first;
     }
 }
 
@@ -231,6 +259,13 @@ mod tests {
             serde::Serialize::serialize(&document, &mut serializer).unwrap();
             prop_assert_eq!(indented(&flat, "\t").into_bytes(), expected);
             prop_assert_eq!(compact(&indented(&flat, "  ")), flat);
+        }
+    }
+
+    #[test]
+    fn a_text_that_is_no_document_loses_only_white_space() {
+        for text in ["", "]}", "\"a b", "\"\\", "\"\\\u{e9}", "<html>\u{e9}"] {
+            assert_eq!(compact(&indented(text, " ")), text);
         }
     }
 
