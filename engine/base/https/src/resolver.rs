@@ -1,13 +1,14 @@
 //! Resolves host names, and keeps the last good addresses through an outage of DNS.
 //!
-//! `ureq` resolves before each request, also if it has an open connection.
+//! `ureq` resolves before each request, also if it has an open connection. A lookup cannot be cancelled, so it has a
+//! thread, and a name has one lookup at a time.
 
 use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, mpsc},
+    sync::{Arc, Condvar, Mutex, mpsc},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use ureq::{
@@ -29,7 +30,72 @@ const REFRESH_WAIT: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(crate) struct LastGood<R = DefaultResolver> {
     resolver: Arc<R>,
-    known: Arc<Mutex<HashMap<String, Vec<SocketAddr>>>>,
+    known: Arc<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    names: Mutex<HashMap<String, Name>>,
+    lookup_ended: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Name {
+    addresses: Option<Vec<SocketAddr>>,
+    is_looked_up: bool,
+}
+
+impl<R: Resolver> LastGood<R> {
+    /// Updates the addresses of `name` within `patience`, by the lookup that is running or by `look_up`.
+    fn refresh(
+        &self,
+        name: &str,
+        patience: Duration,
+        look_up: impl FnOnce() -> Result<ResolvedSocketAddrs, Error> + Send + 'static,
+    ) -> Result<(), Error> {
+        let began = Instant::now();
+        let late = Error::Timeout(ureq::Timeout::Resolve);
+        let mut names = self.known.names.lock().expect(POISONED);
+        if names.entry(name.to_owned()).or_default().is_looked_up {
+            let ended = &self.known.lookup_ended;
+            let waited =
+                ended.wait_timeout_while(names, patience, |names| names[name].is_looked_up);
+            names = waited.expect(POISONED).0;
+            if names[name].addresses.is_some() {
+                return Ok(());
+            }
+            if names[name].is_looked_up {
+                return Err(late);
+            }
+        }
+        let known = Arc::clone(&self.known);
+        let key = name.to_owned();
+        let (sender, result) = mpsc::channel();
+        thread::Builder::new().spawn(move || {
+            let found = look_up();
+            let mut names = known.names.lock().expect(POISONED);
+            let name = names.entry(key).or_default();
+            name.is_looked_up = false;
+            if let Ok(addresses) = &found {
+                name.addresses = Some(addresses.to_vec());
+            }
+            known.lookup_ended.notify_all();
+            let _ = sender.send(found.map(drop));
+        })?;
+        names.entry(name.to_owned()).or_default().is_looked_up = true;
+        drop(names);
+        let left = patience.saturating_sub(began.elapsed());
+        result.recv_timeout(left).unwrap_or(Err(late))
+    }
+
+    fn addresses(&self, name: &str) -> Option<ResolvedSocketAddrs> {
+        let names = self.known.names.lock().expect(POISONED);
+        let mut addresses = self.empty();
+        for address in names.get(name)?.addresses.as_ref()? {
+            addresses.push(*address);
+        }
+        Some(addresses)
+    }
 }
 
 impl<R: Resolver> Resolver for LastGood<R> {
@@ -48,34 +114,18 @@ impl<R: Resolver> Resolver for LastGood<R> {
             return self.resolver.resolve(uri, config, unlimited);
         }
         let name = format!("{:?} {host} {:?}", uri.scheme(), uri.port_u16());
-        let earlier = self.known.lock().expect(POISONED).get(&name).cloned();
-        let resolver = Arc::clone(&self.resolver);
-        let known = Arc::clone(&self.known);
-        let uri = uri.clone();
-        let config = config.clone();
-        let (sender, result) = mpsc::channel();
-        thread::Builder::new().spawn(move || {
-            let found = resolver.resolve(&uri, &config, unlimited);
-            if let Ok(addresses) = &found {
-                (known.lock().expect(POISONED)).insert(name, addresses.to_vec());
-            }
-            let _ = sender.send(found);
-        })?;
-        let patience = match earlier {
+        let patience = match self.addresses(&name) {
             Some(_) => REFRESH_WAIT.min(*timeout.after),
             None => *timeout.after,
         };
-        let late = Err(Error::Timeout(ureq::Timeout::Resolve));
-        match (result.recv_timeout(patience).unwrap_or(late), earlier) {
-            (Err(_), Some(earlier)) => {
-                let mut addresses = self.empty();
-                earlier
-                    .into_iter()
-                    .for_each(|address| addresses.push(address));
-                Ok(addresses)
-            }
-            (found, _) => found.map_err(unsent),
-        }
+        let resolver = Arc::clone(&self.resolver);
+        let uri = uri.clone();
+        let config = config.clone();
+        let refreshed = self.refresh(&name, patience, move || {
+            resolver.resolve(&uri, &config, unlimited)
+        });
+        (self.addresses(&name))
+            .ok_or_else(|| unsent(refreshed.err().unwrap_or(Error::HostNotFound)))
     }
 }
 
@@ -133,5 +183,27 @@ mod tests {
         // The answer comes too late for its own request.
         answers.send(new).unwrap();
         assert!((0..100).any(|_| resolve("http://a:1") == new));
+    }
+
+    #[test]
+    fn a_silent_name_server_holds_one_thread_for_a_name() {
+        let (_answers, script) = mpsc::channel();
+        let resolver = LastGood {
+            resolver: Arc::new(Scripted(Mutex::new(script))),
+            known: Arc::default(),
+        };
+        let timeout = NextTimeout {
+            after: time::Duration::Exact(Duration::from_millis(1)),
+            reason: ureq::Timeout::Global,
+            per_read: None,
+            per_write: None,
+        };
+        for _ in 0..20 {
+            let found =
+                resolver.resolve(&Uri::from_static("http://a:1"), &Config::default(), timeout);
+            assert!(found.is_err());
+        }
+        // Each thread has a reference.
+        assert_eq!(Arc::strong_count(&resolver.resolver), 2);
     }
 }
