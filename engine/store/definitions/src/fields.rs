@@ -415,7 +415,7 @@ impl<'a> Fields<'a> {
             is_unset
         };
         for (name, (written, value)) in &self.members {
-            let same = |other: &&str| folded(other) == *name;
+            let same = |other: &&str| folds_to(other, name);
             if ignored.iter().any(same) {
                 if !is_absent(value) {
                     self.no_effect(written);
@@ -465,10 +465,24 @@ pub(crate) fn is_unset(value: &Value) -> bool {
 
 /// A field's name without case and underscores.
 pub(crate) fn folded(name: &str) -> String {
+    // Each definition asks for dozens of names, and Unicode's mapping is many times slower.
+    if name.is_ascii() {
+        let mut folded = name.to_ascii_lowercase();
+        folded.retain(|letter| letter != '_');
+        return folded;
+    }
     name.chars()
         .filter(|c| *c != '_')
         .flat_map(char::to_lowercase)
         .collect()
+}
+
+/// Whether `known`, which is ASCII, is [`folded`] to `name`.
+fn folds_to(known: &str, name: &str) -> bool {
+    let letters = known.bytes().filter(|byte| *byte != b'_');
+    letters
+        .map(|byte| byte.to_ascii_lowercase())
+        .eq(name.bytes())
 }
 
 /// A string, which is empty for `null`.

@@ -3,6 +3,8 @@
 //! Each is parsed by the agent's own parser, so a mistake is reported at startup and by `curia validate`,
 //! with its file and position.
 
+use std::collections::HashMap;
+
 use curia_definitions::{
     fields::{self, Fields, Source},
     registration::{CheckDefinition, Parsed, ServiceDefinition, parse_check, parse_service},
@@ -51,6 +53,7 @@ fn collect<T>(
     out: &mut Findings,
 ) -> Vec<T> {
     let mut found: Vec<T> = Vec::new();
+    let mut positions: HashMap<String, usize> = HashMap::new();
     for Sourced { value, origin } in blocks.iter().filter(|block| !block.value.is_null()) {
         let parsed = parse(value, origin);
         out.errors
@@ -63,14 +66,17 @@ fn collect<T>(
             continue;
         };
         let id = id_of(&definition);
-        match found.iter().position(|earlier| id_of(earlier) == id) {
-            Some(at) => {
+        match positions.get(id) {
+            Some(&at) => {
                 out.warnings.push(format!(
                     "{origin}: replaces an earlier {what} with the id {id:?}"
                 ));
                 found[at] = definition;
             }
-            None => found.push(definition),
+            None => {
+                positions.insert(id.clone(), found.len());
+                found.push(definition);
+            }
         }
     }
     found
