@@ -105,7 +105,7 @@ impl Election {
 
     /// Begins or prolongs a vacancy in this term. From `free_ns` on, the voters ask for pre-votes one after another.
     pub(crate) fn begin_vacancy(&mut self, free_ns: u64, voters_before: usize) {
-        let first_ns = free_ns + (1 + voters_before as u64) * self.stagger_ns;
+        let first_ns = free_ns + voters_before as u64 * self.stagger_ns;
         self.vacancy = Some(Vacancy {
             term: self.term,
             due_ns: self.campaign_due_ns().unwrap_or(first_ns),
@@ -143,6 +143,13 @@ impl Election {
     pub(crate) fn postpone_campaign(&mut self, now_ns: u64, voters: usize) {
         if let Some(vacancy) = &mut self.vacancy {
             vacancy.due_ns = vacancy.due_ns.max(now_ns + voters as u64 * self.stagger_ns);
+        }
+    }
+
+    /// In a vacancy, makes the next request due at once. This server's promise must have ended.
+    pub(crate) fn hasten_campaign(&mut self, now_ns: u64) {
+        if let Some(vacancy) = &mut self.vacancy {
+            vacancy.due_ns = now_ns;
         }
     }
 

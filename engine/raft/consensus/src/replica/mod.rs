@@ -452,7 +452,8 @@ impl Replica {
         let named_ns = named_promise_ns(&message);
         let claim = Claim::of(&message);
         if claim.is_some_and(|claim| self.outranks(claim)) {
-            return;
+            // The sender may have dropped this server's request during its promise, which has now ended.
+            return self.election.hasten_campaign(now_ns);
         }
         let deferred = self.defer_until_compared(&mut message);
         let compared = deferred.or_else(|| self.compared_before_commit(&message));

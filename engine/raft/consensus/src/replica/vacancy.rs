@@ -3,7 +3,8 @@
 //! The caller reports a leader that has closed its connection and does not answer a new one. The follower then
 //! forgets that leader, and asks for pre-votes as soon as its [promise](crate::promise) has ended. The voters ask one
 //! after another, and repeat that until one has a quorum: the first may have the shorter log, or ask before the
-//! promise of another has ended. A follower that still hears the leader refuses.
+//! promise of another has ended. That other voter's own request then makes the first ask again at once. A follower
+//! that still hears the leader refuses.
 //!
 //! Invariant: the report is only a hint, because a firewall also resets the connections of a leader that serves reads.
 //! It never shortens a promise, and leads to no campaign that a tick could not begin.

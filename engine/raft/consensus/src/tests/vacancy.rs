@@ -29,9 +29,35 @@ fn a_follower_asks_from_the_end_of_its_promise_for_one_election_timeout() {
     let mut rig = Rig::with_ticks(3, LEASE_TICK_NS_MAX);
     rig.heartbeat_with(120);
     let campaigns = rig.campaigns_ms();
-    assert_eq!(campaigns[..3], [125, 140, 155]);
-    assert_eq!(campaigns.last(), Some(&605));
+    assert_eq!(campaigns[..3], [120, 135, 150]);
+    assert_eq!(campaigns.last(), Some(&615));
     assert_eq!(rig.replica.campaign_due_ns(), None);
+}
+
+/// Server 3 has dropped the first request, because its promise has ended later.
+#[test]
+fn a_follower_asks_again_at_once_when_one_with_a_worse_claim_asks() {
+    let mut rig = Rig::with_ticks(3, LEASE_TICK_NS_MAX);
+    rig.heartbeat_with(120);
+    rig.replica.report_lost(rig.now, ServerId(2));
+    rig.now += 120 * MS;
+    rig.replica.campaign_if_due(rig.now);
+    rig.drain();
+
+    rig.now += MS;
+    let mut request = of_kind(MessageType::MsgRequestPreVote, 2, 1, 1);
+    request.from = 3;
+    request.to = 1;
+    let envelope = RaftEnvelope {
+        message: request,
+        ..RaftEnvelope::default()
+    };
+    rig.replica.step(rig.now, ServerId(3), envelope);
+    rig.replica.campaign_if_due(rig.now);
+    let sent = rig.drain().send;
+    let to_3 = sent.iter().filter(|outgoing| outgoing.to == ServerId(3));
+    let kinds = Vec::from_iter(to_3.map(|outgoing| outgoing.envelope.message.get_msg_type()));
+    assert_eq!(kinds, [MessageType::MsgRequestPreVote]);
 }
 
 /// The lease may rest on the earlier message.
@@ -40,7 +66,7 @@ fn a_later_message_does_not_shorten_a_promise() {
     let mut rig = Rig::with_ticks(3, LEASE_TICK_NS_MAX);
     rig.heartbeat_with(450);
     rig.heartbeat_with(120);
-    assert_eq!(rig.campaigns_ms()[0], 455);
+    assert_eq!(rig.campaigns_ms()[0], 450);
 }
 curia_fault::pins!(a_later_message_does_not_shorten_a_promise: PromiseShortened);
 
@@ -48,7 +74,7 @@ curia_fault::pins!(a_later_message_does_not_shorten_a_promise: PromiseShortened)
 fn no_promise_exceeds_the_election_timeout() {
     let mut rig = Rig::with_ticks(3, LEASE_TICK_NS_MAX);
     rig.heartbeat_with(60_000);
-    assert_eq!(rig.campaigns_ms()[0], 455);
+    assert_eq!(rig.campaigns_ms()[0], 450);
 }
 
 #[test]
