@@ -6,6 +6,9 @@
 //! the kill a new slot is added every few milliseconds. Then the server is restarted, the cluster
 //! recovers, and the next leader is killed. At the end every acknowledged write is read back.
 //!
+//! For curia it also reports the time from the end of the followers' promise. A follower gave its last promise after
+//! the newest acknowledged write was sent, so the time from that write's sending, less the promise, is an upper bound.
+//!
 //! With `--silent`, the leader is stopped and the packets of its address are dropped, so no connection is closed or
 //! refused. The filter alone would not do, because etcd and ZooKeeper dial from another address.
 
@@ -45,6 +48,9 @@ const BEFORE_KILL: Duration = Duration::from_millis(700);
 const FAILOVER_MAX: Duration = Duration::from_secs(30);
 /// A restarted server gets this long to settle before the next kill.
 const SETTLE: Duration = Duration::from_millis(1500);
+
+/// For how long curia's followers promise a near leader not to vote.
+const PROMISE: Duration = Duration::from_millis(120);
 
 /// The last byte of the client agent's address, beyond those of the servers.
 const AGENT_HOST: u8 = 250;
@@ -103,8 +109,20 @@ struct Row {
     gaps_ms: Vec<f64>,
     #[serde(flatten)]
     gap: Percentiles,
+    /// Empty unless a leader of curia was killed.
+    after_promise_ms: Vec<f64>,
     unknown_outcomes: u64,
     found: u64,
+}
+
+/// The result of one kill.
+struct Failover {
+    /// From the kill to the first acknowledged write that was sent after it.
+    gap: Duration,
+    /// From the earliest end of the followers' promise to the same acknowledgement.
+    after_promise: Duration,
+    /// Writes without an answer.
+    unknown_outcomes: u64,
 }
 
 /// The leader that fails.
@@ -145,7 +163,10 @@ struct Assassin<'a> {
     /// The first tick, when the generator is connected.
     started: Option<Instant>,
     killed_at: Option<Instant>,
-    gap: Option<Duration>,
+    /// When the newest write was sent that was acknowledged before the kill.
+    last_sent: Option<Instant>,
+    /// When the first write was acknowledged that was sent after it.
+    resumed_at: Option<Instant>,
     prober: Prober,
 }
 
@@ -163,7 +184,7 @@ impl Watch for Assassin<'_> {
                 self.killed_at = Some(now);
             }
             Some(_) if self.error.is_some() => return Flow::Stop,
-            Some(at) if self.gap.is_some() || at.elapsed() > FAILOVER_MAX => {
+            Some(at) if self.resumed_at.is_some() || at.elapsed() > FAILOVER_MAX => {
                 self.error = self.victim.kill().err();
                 return Flow::Stop;
             }
@@ -172,8 +193,10 @@ impl Watch for Assassin<'_> {
         self.prober.tick()
     }
     fn acknowledged(&mut self, sent: Instant, now: Instant) {
-        if let Some(killed_at) = self.killed_at.filter(|at| sent >= *at) {
-            self.gap.get_or_insert(now - killed_at);
+        match self.killed_at {
+            None => self.last_sent = self.last_sent.max(Some(sent)),
+            Some(killed_at) if sent >= killed_at => self.resumed_at = self.resumed_at.or(Some(now)),
+            Some(_) => {}
         }
     }
 }
@@ -226,13 +249,21 @@ pub fn run(options: &Options) -> Result<()> {
     let mut agent = agent.transpose()?;
     let mut gaps = new_histogram();
     let mut gaps_ms = Vec::new();
+    let is_curia = matches!(subject.cluster().product(), Product::Curia(_));
+    let mut after_promise = new_histogram();
+    let mut after_promise_ms = Vec::new();
     let mut unknown_outcomes = 0;
     for n in 1..=options.kills {
         progress.say(format!("kill {n} of {}", options.kills));
-        let (gap, unknown) = one_kill(&mut subject, agent.as_mut(), network.as_mut(), options)?;
+        let failover = one_kill(&mut subject, agent.as_mut(), network.as_mut(), options)?;
+        let gap = failover.gap;
         gaps.saturating_record(gap.as_nanos() as u64);
         gaps_ms.push(gap.as_secs_f64() * 1e3);
-        unknown_outcomes += unknown;
+        if is_curia && !options.silent {
+            after_promise.saturating_record(failover.after_promise.as_nanos() as u64);
+            after_promise_ms.push(failover.after_promise.as_secs_f64() * 1e3);
+        }
+        unknown_outcomes += failover.unknown_outcomes;
         progress.line(format!(
             "kill {n}: first write after {} ms",
             ms(gap.as_nanos() as u64)
@@ -251,6 +282,7 @@ pub fn run(options: &Options) -> Result<()> {
         in_flight: options.in_flight,
         gaps_ms,
         gap: Percentiles::of(&gaps),
+        after_promise_ms,
         unknown_outcomes,
         found,
     };
@@ -290,7 +322,10 @@ pub fn run(options: &Options) -> Result<()> {
         format!("all {}", row.found),
     ]);
     report.table(table);
-    if matches!(subject.cluster().product(), Product::Curia(_)) {
+    if !after_promise.is_empty() {
+        report.table(after_promise_table(&Percentiles::of(&after_promise)));
+    }
+    if is_curia {
         report.setting("flags", options.server.flags.to_string());
     }
     report.histogram(
@@ -299,6 +334,13 @@ pub fn run(options: &Options) -> Result<()> {
     );
     report.raw(&row);
     options.common.finish(&report)
+}
+
+fn after_promise_table(times: &Percentiles) -> Table {
+    let title = format!("From the end of the followers' promise of {PROMISE:?} to that write");
+    let mut table = Table::new(title, &["median ms", "p90 ms", "max ms"]);
+    table.row([times.p50_ns, times.p90_ns, times.max_ns].map(ms).into());
+    table
 }
 
 /// Starts a client agent, which gets all further load.
@@ -311,13 +353,13 @@ fn start_agent(subject: &mut Subject, [a, b, c]: [u8; 3], home: &Scratch) -> Res
     Ok(agent)
 }
 
-/// One kill, and the cluster whole again. Returns the gap and how many writes had no answer.
+/// One kill, and the cluster whole again.
 fn one_kill(
     subject: &mut Subject,
     agent: Option<&mut ClientAgent>,
     network: Option<&mut Place>,
     options: &Options,
-) -> Result<(Duration, u64)> {
+) -> Result<Failover> {
     let leader = subject.aim_at_leader()?;
     if let Some(agent) = agent {
         agent.attach_to(&subject.cluster().nodes()[leader])?;
@@ -332,7 +374,8 @@ fn one_kill(
         error: None,
         started: None,
         killed_at: None,
-        gap: None,
+        last_sent: None,
+        resumed_at: None,
         prober: Prober::new(),
     };
     let rung = Rung {
@@ -343,9 +386,10 @@ fn one_kill(
     };
     let outcome = subject.drive(&rung, &mut assassin)?;
     assassin.error.map_or(Ok(()), Err)?;
-    let gap = assassin.gap;
+    let last_sent = assassin.last_sent.or(assassin.started);
+    let times = (last_sent, assassin.killed_at, assassin.resumed_at);
     subject.cluster().kill(leader);
-    let Some(gap) = gap else {
+    let (Some(last_sent), Some(killed_at), Some(resumed_at)) = times else {
         let what = format!(
             "no write acknowledged within {FAILOVER_MAX:?} of the leader's failure: {:?}",
             outcome.errors
@@ -355,5 +399,9 @@ fn one_kill(
     subject.cluster().start_server(leader)?;
     subject.cluster().wait_ready()?;
     std::thread::sleep(SETTLE);
-    Ok((gap, outcome.failed()))
+    Ok(Failover {
+        gap: resumed_at - killed_at,
+        after_promise: resumed_at.saturating_duration_since(last_sent + PROMISE),
+        unknown_outcomes: outcome.failed(),
+    })
 }
