@@ -1,7 +1,8 @@
 //! The row `scaling`: eight shards against one, on servers that are left to arrange themselves.
 //!
 //! It measures what a user gets. So it transfers no leadership, and its load is `curia benchmark` at the leader's HTTP
-//! address. A sample covers a whole run of that command, with the first write and the removal of its keys.
+//! address, which sends each put to a random shard. A sample covers a whole run of that command, with the first write
+//! and the removal of its keys.
 
 use std::{
     process::Command,

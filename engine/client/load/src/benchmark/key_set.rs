@@ -4,9 +4,6 @@
 
 use crate::{Keys, Ticket, append_decimal, xorshift};
 
-/// With fewer callers for each prefix, the prefixes would get unequal shares of them.
-const CALLERS_PER_PREFIX_MIN: usize = 8;
-
 /// The keys of a benchmark. Each is one of the prefixes, followed by a number.
 #[derive(Clone, Debug)]
 pub struct KeySet {
@@ -54,18 +51,6 @@ impl Chooser {
         (self.random >> 32) as u32
     }
 
-    /// A random key. With enough callers, each keeps to one prefix, as an application does.
-    fn key_to_overwrite(&mut self, slot: usize, slots: usize) -> u32 {
-        let prefixes = self.set.prefixes.len();
-        if slots < CALLERS_PER_PREFIX_MIN * prefixes || (self.set.count as usize) < prefixes {
-            return self.next_random() % self.set.count;
-        }
-        // Not `slot % prefixes`: executors get the connections in turn, and each would serve only one shard.
-        let first = (slot * prefixes / slots) as u32;
-        let keys = (self.set.count - first).div_ceil(prefixes as u32);
-        first + self.next_random() % keys * prefixes as u32
-    }
-
     fn append_key(&self, number: u32, out: &mut Vec<u8>) {
         let prefixes = &self.set.prefixes;
         out.extend_from_slice(prefixes[number as usize % prefixes.len()].as_bytes());
@@ -76,13 +61,13 @@ impl Chooser {
 impl Keys for Chooser {
     fn put(
         &mut self,
-        slot: usize,
-        slots: usize,
+        _: usize,
+        _: usize,
         key: &mut Vec<u8>,
         value: &mut Vec<u8>,
     ) -> Option<Ticket> {
         let number = if self.unwritten.is_empty() {
-            self.key_to_overwrite(slot, slots)
+            self.next_random() % self.set.count
         } else {
             self.unwritten.get(self.sent)?.0
         };
@@ -124,21 +109,23 @@ mod tests {
     }
 
     #[test]
-    fn with_many_callers_each_writes_all_keys_of_one_prefix() {
+    fn one_of_many_callers_writes_below_all_prefixes() {
         let set = KeySet {
             prefixes: vec!["a/".into(), "b/".into()],
             digits: 1,
-            count: 5,
+            count: 4,
             value_bytes: 16,
         };
-        let mut chooser = Chooser::new(set, 0, 1);
-        let mut keys = |slot, slots| {
-            let numbers = (0..100).map(|_| chooser.key_to_overwrite(slot, slots));
-            Vec::from_iter(BTreeSet::from_iter(numbers))
-        };
-        assert_eq!(keys(7, 16), [0, 2, 4]);
-        assert_eq!(keys(8, 16), [1, 3]);
-        assert_eq!(keys(8, 15), [0, 1, 2, 3, 4]);
+        let chooser = &mut Chooser::new(set, 0, 1);
+        while put(chooser, true).is_some() {}
+        assert_eq!(chooser.begin_pass(), 0);
+        let keys = (0..100).map(|_| {
+            let mut key = Vec::new();
+            chooser.put(7, 4096, &mut key, &mut Vec::new());
+            String::from_utf8(key).unwrap()
+        });
+        let keys = Vec::from_iter(BTreeSet::from_iter(keys));
+        assert_eq!(keys, ["a/0", "a/2", "b/1", "b/3"]);
     }
 
     #[test]
