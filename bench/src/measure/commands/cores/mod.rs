@@ -3,6 +3,7 @@
 //! Rates on a shared machine are noisy, so the measure is CPU time per request and thread. The sides of a row
 //! run at the same time and take load in turns.
 
+mod connections;
 mod empty;
 mod overload;
 pub(super) mod production;
@@ -48,6 +49,8 @@ enum Row {
     Empty,
     /// More requests in flight than the limits admit, with default flags.
     Overload,
+    /// HTTP put on one server with default flags: 2,000 connections against the best rate with fewer.
+    Connections,
     /// HTTP get with default flags, against a responder that does nothing.
     Responder,
     /// Put, get and a health query through a client agent of the leader, with TLS, ACLs and default flags.
@@ -110,6 +113,7 @@ pub fn run(options: &Options) -> Result<()> {
         }
         Row::Empty => empty::measure(&mut run, &baseline, &options.empty_executors),
         Row::Overload => overload::measure(&mut run, &baseline),
+        Row::Connections => connections::measure(&mut run, given.as_ref()),
         Row::Responder => responder::measure(&mut run, &baseline),
         Row::Production => production::measure(&mut run, &baseline, false),
         Row::ProductionFollower => production::measure(&mut run, &baseline, true),
