@@ -137,14 +137,8 @@ impl RawStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         loop {
-            let sent = match bufs {
-                // Cheaper than `sendmsg`, which copies a header and a vector into the kernel.
-                [buf] => self.socket.send_with_flags(buf, flags),
-                bufs => self.socket.send_vectored_with_flags(bufs, flags),
-            };
-            match sent {
+            match send(&self.socket, bufs) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     ready!(self.writable.poll(self.fd(), cx));
                 }
@@ -190,6 +184,17 @@ impl RawStream {
     }
 }
 
+/// Sends what the kernel takes at once.
+#[inline]
+fn send(socket: &Socket, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
+    let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+    match bufs {
+        // Cheaper than `sendmsg`, which copies a header and a vector into the kernel.
+        [buf] => socket.send_with_flags(buf, flags),
+        bufs => socket.send_vectored_with_flags(bufs, flags),
+    }
+}
+
 /// A [`RawStream`] for a TLS session, which takes `WouldBlock` for [`Poll::Pending`].
 pub(crate) struct Polled<'a, 'b>(pub(crate) &'a mut RawStream, pub(crate) &'a mut Context<'b>);
 
@@ -201,7 +206,11 @@ impl io::Read for Polled<'_, '_> {
 
 impl io::Write for Polled<'_, '_> {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        would_block(self.0.poll_write(self.1, &[IoSlice::new(buf)]))
+        self.write_vectored(&[IoSlice::new(buf)])
+    }
+
+    fn write_vectored(&mut self, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
+        would_block(self.0.poll_write(self.1, bufs))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -214,7 +223,11 @@ pub(crate) struct NoWait<'a>(pub(crate) &'a Socket);
 
 impl io::Write for NoWait<'_> {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        (self.0).send_with_flags(buf, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
+        self.write_vectored(&[IoSlice::new(buf)])
+    }
+
+    fn write_vectored(&mut self, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
+        send(self.0, bufs)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -129,7 +129,7 @@ impl Stream {
 
     /// Sends the ciphertext of a session that is still in its handshake.
     pub(crate) async fn flush_session(&mut self, session: &mut Session) -> io::Result<()> {
-        poll_fn(|cx| pending(session.flush(&mut Polled(&mut self.raw, cx)))).await
+        poll_fn(|cx| poll_flush(session, &mut self.raw, cx)).await
     }
 
     /// Reads what there is; 0 is the end.
@@ -148,12 +148,7 @@ impl Stream {
         let Some(session) = &self.tls else {
             return self.raw.poll_read_into(cx, buf);
         };
-        let mut session = session.borrow_mut();
-        ready!(poll_plaintext(&mut session, &mut self.raw, cx))?;
-        let count = session.plaintext().len().min(buf.len());
-        buf[..count].write_copy_of_slice(&session.plaintext()[..count]);
-        session.consume(count);
-        Poll::Ready(Ok(count))
+        poll_plaintext(&mut session.borrow_mut(), &mut self.raw, cx, buf)
     }
 
     /// Ready when the peer has closed its sending side or is gone. Never while something that it
@@ -163,7 +158,7 @@ impl Stream {
             None => matches!(ready!(self.raw.poll_peek(cx)), Ok(Some(_))),
             Some(session) => {
                 let mut session = session.borrow_mut();
-                ready!(poll_plaintext(&mut session, &mut self.raw, cx)).is_ok()
+                ready!(poll_plaintext(&mut session, &mut self.raw, cx, &mut [])).is_ok()
                     && !session.plaintext().is_empty()
             }
         };
@@ -186,7 +181,7 @@ impl Stream {
                     taken => drop(bytes.drain(..taken)),
                 }
             }
-            session.flush(&mut bytes)?;
+            session.flush_vectored(&mut bytes)?;
         }
         Ok(self.raw.begin_send(bytes))
     }
@@ -216,7 +211,7 @@ impl Stream {
             let error = io::Error::other("an earlier write was abandoned");
             return Poll::Ready(Err(error));
         }
-        ready!(pending(session.flush(&mut Polled(&mut self.raw, cx))))?;
+        ready!(poll_flush(&mut session, &mut self.raw, cx))?;
         Poll::Ready(Ok(std::mem::take(&mut self.encrypted)))
     }
 
@@ -229,7 +224,7 @@ impl Stream {
             let mut session = session.borrow_mut();
             session.close();
             // A peer that does not read misses only the alert.
-            let _ = session.flush(&mut NoWait(self.socket()));
+            let _ = session.flush_vectored(&mut NoWait(self.socket()));
         }
         self.socket().shutdown(Shutdown::Write)
     }
@@ -240,16 +235,31 @@ impl Stream {
     }
 }
 
-/// Ready when the session has plaintext or has ended.
+/// Ready when the session has plaintext or has ended. Returns how much of it was moved to `buf`.
 fn poll_plaintext(
     session: &mut Session,
     raw: &mut RawStream,
     cx: &mut Context<'_>,
-) -> Poll<io::Result<()>> {
-    while session.plaintext().is_empty() && !session.has_ended() {
-        ready!(pending(session.fill(&mut Polled(raw, cx))))?;
+    buf: &mut [MaybeUninit<u8>],
+) -> Poll<io::Result<usize>> {
+    loop {
+        let read = session.read_once(&mut Polled(raw, cx), buf.len(), |at, part| {
+            buf[at..][..part.len()].write_copy_of_slice(part);
+        });
+        let count = ready!(pending(read))?;
+        if count > 0 || !session.awaits_input() {
+            return Poll::Ready(Ok(count));
+        }
     }
-    Poll::Ready(Ok(()))
+}
+
+/// Ready when the kernel has all of the session's ciphertext.
+fn poll_flush(
+    session: &mut Session,
+    raw: &mut RawStream,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<()>> {
+    pending(session.flush_vectored(&mut Polled(raw, cx)))
 }
 
 impl AsyncRead for Stream {
@@ -275,7 +285,7 @@ impl AsyncWrite for Stream {
         let Self { raw, tls, .. } = self.get_mut();
         match tls {
             None => Poll::Ready(Ok(())),
-            Some(session) => pending(session.borrow_mut().flush(&mut Polled(raw, cx))),
+            Some(session) => poll_flush(&mut session.borrow_mut(), raw, cx),
         }
     }
 

@@ -401,7 +401,7 @@ fn send_encrypted(
     while !buffer.is_empty() {
         let taken = session.encrypt(&[IoSlice::new(buffer)])?;
         buffer.advance(taken);
-        session.flush(&mut NoWait(socket))?;
+        session.flush_vectored(&mut NoWait(socket))?;
     }
     Ok(())
 }

@@ -3,7 +3,10 @@
 mod certificates;
 mod derived;
 
-use std::{fs, io::IoSlice};
+use std::{
+    fs,
+    io::{Cursor, IoSlice},
+};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
@@ -192,6 +195,40 @@ fn a_session_carries_more_than_encrypt_bytes_max_and_then_ends() {
     client.close();
     deliver(&mut client, &mut server).unwrap();
     assert!(server.plaintext() == bytes && server.has_ended());
+}
+
+/// The server's session, and the records of `bytes` from its client.
+fn sent_to_a_server(bytes: &[u8]) -> (Box<Session>, Vec<u8>) {
+    let agent = Authority::new("ca").agent("server.dc1.consul");
+    let ([mut client, server], _) = handshake(&agent, &agent, Some("dc1"));
+    assert_eq!(client.encrypt(&[IoSlice::new(bytes)]).unwrap(), bytes.len());
+    let mut records = Vec::new();
+    client.flush_vectored(&mut records).unwrap();
+    (server, records)
+}
+
+#[test]
+fn a_reader_gets_all_plaintext_in_order_whatever_its_room() {
+    let bytes = Vec::from_iter((0..200_000u32).map(|at| (at % 251) as u8));
+    for room in [1, 4096, 16_384, 20_000, 65_536, 1 << 20] {
+        let (mut server, records) = sent_to_a_server(&bytes);
+        let mut socket = Cursor::new(records);
+        let mut buf = vec![0; room];
+        let mut read = Vec::new();
+        while let count @ 1.. = server.read(&mut socket, &mut buf).unwrap() {
+            read.extend_from_slice(&buf[..count]);
+            assert!(server.plaintext().len() <= 32 << 10, "{room}");
+        }
+        assert!(read == bytes, "{room}");
+    }
+}
+
+#[test]
+fn no_plaintext_follows_a_damaged_record() {
+    let (mut server, mut records) = sent_to_a_server(&[7; 16_500]);
+    *records.last_mut().unwrap() ^= 1;
+    let read = server.read_once(&mut &records[..], 10, |_, _| {});
+    assert!(read.is_err() && server.plaintext().is_empty());
 }
 
 #[test]
