@@ -76,6 +76,7 @@ pub use purpose::Purpose;
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
 pub use ready::initial_management;
 pub use renewals::renewable_here;
+pub(crate) use resolver::same as is_same_secret;
 pub use resolver::{AclResolver, Rights};
 pub use secrets::reveals_secrets;
 pub use stamps::TokenStamps;

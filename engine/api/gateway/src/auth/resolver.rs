@@ -678,6 +678,16 @@ fn not_found() -> Failure {
     }
 }
 
-fn same(a: &str, b: &str) -> bool {
-    a.as_bytes().ct_eq(b.as_bytes()).into()
+/// Compares secrets in constant time. It takes words, because `subtle` has an optimisation barrier for each element.
+pub(crate) fn same(a: &str, b: &str) -> bool {
+    if a.len() != b.len() {
+        return false;
+    }
+    let (a_words, a_rest) = a.as_bytes().as_chunks();
+    let (b_words, b_rest) = b.as_bytes().as_chunks();
+    let mut equal = a_rest.ct_eq(b_rest);
+    for (a, b) in a_words.iter().zip(b_words) {
+        equal &= u64::from_ne_bytes(*a).ct_eq(&u64::from_ne_bytes(*b));
+    }
+    equal.into()
 }

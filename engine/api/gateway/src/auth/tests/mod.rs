@@ -604,3 +604,15 @@ fn the_stricter_of_the_own_and_the_replicated_mode_applies_also_to_cached_tokens
         }
     }
 }
+
+#[test]
+fn secrets_differ_by_any_byte_and_by_their_length() {
+    let secret = "0123456789abcdefghi";
+    assert!(super::is_same_secret(secret, secret));
+    for at in 0..secret.len() {
+        let mut other = secret.to_owned();
+        other.replace_range(at..=at, "-");
+        assert!(!super::is_same_secret(secret, &other), "{other}");
+        assert!(!super::is_same_secret(secret, &secret[..at]), "{at}");
+    }
+}
