@@ -185,7 +185,15 @@ fn every_protocol_is_recorded_with_the_accessor_and_without_secrets() {
     let txn = wire::Command::Txn(TxnOps::new(&[op])).encode();
     native.execute(ShardId(0), txn).unwrap();
     let key = json!({"kind": "kv", "operation": "set", "key": "app/t"});
-    assert_eq!(end_of(server, "Txn", "kv/")["objects"], json!([key]));
+    assert_eq!(end_of(server, "Txn", "kv/app/t")["objects"], json!([key]));
+    let other = TxnOp {
+        key: b"app/u",
+        ..op
+    };
+    let txn = wire::Command::Txn(TxnOps::new(&[op, other])).encode();
+    native.execute(ShardId(0), txn).unwrap();
+    let other = json!({"kind": "kv", "operation": "set", "key": "app/u"});
+    assert_eq!(end_of(server, "Txn", "kv/")["objects"], json!([key, other]));
     native.set_token(ROOT);
     let ids = vec![app.clone()];
     let mistaken = RecordOp::AclTokenDelete(TokenDelete { ids }).encode();
@@ -328,6 +336,38 @@ fn only_successful_renewals_are_omitted() {
             check(counts == [events; 2], || text)
         });
     }
+}
+
+#[test]
+fn with_omit_starts_every_request_has_its_end_and_an_open_one_has_its_start() {
+    const READS: usize = 200;
+    let config = json!({"audit": {"enabled": true, "omit_starts": true}});
+    let group = configured(1, &config);
+    let server = &group[0];
+    server.put_through_elections("/v1/kv/key", b"");
+    let index = get(server, "/v1/kv/key", "").index();
+    for _ in 0..READS {
+        get(server, "/v1/kv/quick?stale", "");
+    }
+    let mut socket = TcpStream::connect(server.http_address()).unwrap();
+    let head = format!("GET /v1/kv/open?index={index} HTTP/1.1\r\nHost: h\r\n\r\n");
+    socket.write_all(head.as_bytes()).unwrap();
+    let count = |endpoint: &str, stage: &str| {
+        let is_counted =
+            |event: &&Value| event["request"]["endpoint"] == endpoint && event["stage"] == stage;
+        payloads(&text_of(server)).iter().filter(is_counted).count()
+    };
+    wait_for("the events", || {
+        let counts = [
+            count("/v1/kv/quick", "OperationComplete"),
+            count("/v1/kv/open", "OperationStart"),
+        ];
+        check(counts == [READS, 1], || format!("{counts:?}"))
+    });
+    // A read that the machine has delayed has its start too.
+    assert!(count("/v1/kv/quick", "OperationStart") < READS);
+    server.put_true("/v1/kv/open", "");
+    assert_eq!(recorded(server, "GET", "/v1/kv/open").1, "200");
 }
 
 fn with_sink(sink: Value) -> Value {

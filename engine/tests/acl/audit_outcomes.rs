@@ -135,7 +135,7 @@ fn an_index_leads_to_its_author_through_followers_and_client_agents() {
                 args: wire::TxnArgs::None,
             };
             has(
-                "kv/",
+                "kv/txn",
                 txn_status,
                 outcome,
                 propose(Command::Txn(TxnOps::new(&[op]))),

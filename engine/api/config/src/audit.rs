@@ -11,6 +11,8 @@ pub struct AuditOptions {
     pub writes_only: bool,
     /// `omit_renewals`: successful renewals of sessions are not recorded.
     pub omit_renewals: bool,
+    /// `omit_starts`: the start of a request that ends at once is not recorded.
+    pub omit_starts: bool,
     /// The sink's `path` and `rotate_*`.
     pub file: LogFileOptions,
     /// Whether the path is relative to the data directory, and not to the working directory.
@@ -25,6 +27,7 @@ impl Default for AuditOptions {
         Self {
             writes_only: false,
             omit_renewals: false,
+            omit_starts: false,
             file: LogFileOptions {
                 path: PathBuf::from("audit/audit.json"),
                 bytes_max: Some(64 << 20),

@@ -89,7 +89,7 @@ impl NativeRequest<'_> {
     pub fn admit<G: Gateway, P>(
         &mut self,
         service: &HttpService<G>,
-        address: Option<SocketAddr>,
+        address: &str,
         caller: Option<&NativeCaller<G>>,
     ) -> Result<NativeAdmitted<P>, Failure> {
         admit_native(&service.0, self, address, caller)

@@ -26,6 +26,9 @@ use super::{
 /// Longest endpoint that is recorded whole, bytes. It holds any key, even one whose every byte is escaped.
 const ENDPOINT_BYTES_MAX: usize = 3 * KEY_BYTES_MAX + 64;
 
+/// Bytes of a start event apart from `auth` and `request`, rounded up.
+const FRAME_BYTES: usize = 256;
+
 /// The protocol of a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Protocol {
@@ -93,36 +96,16 @@ pub(super) fn request_json(id: u128, request: &AuditedRequest<'_>, secret: &str)
     let mut text = Vec::with_capacity(256 + request.endpoint.len());
     text.extend_from_slice(br#"{"id":""#);
     text.extend_from_slice(&uuid(id));
-    for (start, value, secret, bytes_max) in [
-        (
-            r#"","operation":"#,
-            request.operation,
-            secret,
-            TEXT_BYTES_MAX,
-        ),
-        (
-            r#","endpoint":"#,
-            request.endpoint,
-            secret,
-            ENDPOINT_BYTES_MAX,
-        ),
-        (
-            r#","remote_addr":"#,
-            request.remote_addr,
-            "",
-            TEXT_BYTES_MAX,
-        ),
-        (
-            r#","user_agent":"#,
-            request.user_agent,
-            secret,
-            TEXT_BYTES_MAX,
-        ),
-        (r#","host":"#, request.host, secret, TEXT_BYTES_MAX),
-    ] {
-        text.extend_from_slice(start.as_bytes());
-        string(&mut text, value, secret, bytes_max);
-    }
+    text.extend_from_slice(br#"","operation":"#);
+    string(&mut text, request.operation, secret, TEXT_BYTES_MAX);
+    text.extend_from_slice(br#","endpoint":"#);
+    string(&mut text, request.endpoint, secret, ENDPOINT_BYTES_MAX);
+    text.extend_from_slice(br#","remote_addr":"#);
+    string(&mut text, request.remote_addr, "", TEXT_BYTES_MAX);
+    text.extend_from_slice(br#","user_agent":"#);
+    string(&mut text, request.user_agent, secret, TEXT_BYTES_MAX);
+    text.extend_from_slice(br#","host":"#);
+    string(&mut text, request.host, secret, TEXT_BYTES_MAX);
     for (at, (name, value)) in request.params.iter().enumerate() {
         text.extend_from_slice(if at == 0 {
             br#","query_params":{"#
@@ -154,25 +137,23 @@ pub(super) struct Event<'e> {
 
 impl Event<'_> {
     pub(super) fn append_to(&self, out: &mut Vec<u8>) {
-        let kind: &[u8] = match self.protocol {
-            Protocol::Http => br#"","version":"1","type":"HTTPEvent","timestamp":""#,
-            Protocol::Native => br#"","version":"1","type":"NativeEvent","timestamp":""#,
-        };
-        let parts: [&[u8]; 10] = [
-            br#"{"created_at":""#,
-            self.time,
-            br#"","event_type":"audit","payload":{"id":""#,
-            &uuid(self.id),
-            kind,
-            self.time,
-            br#"","auth":"#,
-            self.auth,
-            br#","request":"#,
-            self.request,
-        ];
-        for part in parts {
-            out.extend_from_slice(part);
+        out.reserve(FRAME_BYTES + self.auth.len() + self.request.len());
+        // No loop over the parts: a copy of constant length needs no call.
+        out.extend_from_slice(br#"{"created_at":""#);
+        out.extend_from_slice(self.time);
+        out.extend_from_slice(br#"","event_type":"audit","payload":{"id":""#);
+        out.extend_from_slice(&uuid(self.id));
+        out.extend_from_slice(br#"","version":"1","type":""#);
+        match self.protocol {
+            Protocol::Http => out.extend_from_slice(b"HTTPEvent"),
+            Protocol::Native => out.extend_from_slice(b"NativeEvent"),
         }
+        out.extend_from_slice(br#"","timestamp":""#);
+        out.extend_from_slice(self.time);
+        out.extend_from_slice(br#"","auth":"#);
+        out.extend_from_slice(self.auth);
+        out.extend_from_slice(br#","request":"#);
+        out.extend_from_slice(self.request);
         match self.end {
             None => out.extend_from_slice(b",\"stage\":\"OperationStart\"}}\n"),
             Some((objects, status, effect)) => {
@@ -193,12 +174,21 @@ fn decimal(digits: &mut [u8], mut number: u32) {
     }
 }
 
-fn uuid(mut id: u128) -> [u8; 36] {
-    let mut text = *b"00000000-0000-0000-0000-000000000000";
-    for digit in text.iter_mut().rev().filter(|it| **it != b'-') {
-        *digit = b"0123456789abcdef"[id as usize % 16];
-        id /= 16;
+fn uuid(id: u128) -> [u8; 36] {
+    // Without a table or a branch, so that the compiler computes all digits at once.
+    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+    let bytes = id.to_be_bytes();
+    let mut digits = [0; 32];
+    for (at, byte) in bytes.iter().enumerate() {
+        digits[2 * at] = digit(byte >> 4);
+        digits[2 * at + 1] = digit(byte & 15);
     }
+    let mut text = [b'-'; 36];
+    text[..8].copy_from_slice(&digits[..8]);
+    text[9..13].copy_from_slice(&digits[8..12]);
+    text[14..18].copy_from_slice(&digits[12..16]);
+    text[19..23].copy_from_slice(&digits[16..20]);
+    text[24..].copy_from_slice(&digits[20..]);
     text
 }
 
@@ -274,6 +264,12 @@ mod tests {
         end["payload"]["response"] = json!({"status": "403"});
         end["payload"]["stage"] = json!("OperationComplete");
         assert_eq!(events, [start, end]);
+    }
+
+    #[test]
+    fn an_id_has_the_text_of_a_uuid() {
+        let id = 0x0123_4567_89ab_cdef_f0e1_d2c3_b4a5_9687;
+        assert_eq!(&uuid(id), b"01234567-89ab-cdef-f0e1-d2c3b4a59687");
     }
 
     #[test]

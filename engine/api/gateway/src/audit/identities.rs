@@ -9,13 +9,12 @@ use ahash::RandomState;
 use curia_budget::{Budget, Kind, Lru};
 use curia_query::{AclQuery, acl::View};
 use serde::Deserialize;
-use subtle::ConstantTimeEq;
 use wire::{FailureKind, ReadMode, Uuid};
 
 use super::text::{TEXT_BYTES_MAX, string};
 use crate::{
     Cluster,
-    auth::{AclResolver, ask, unix_time_ns},
+    auth::{AclResolver, ask, is_same_secret, unix_time_ns},
 };
 
 /// Most identities that an executor caches. Those of deleted tokens would otherwise fill the budget.
@@ -193,8 +192,7 @@ impl<G: Cluster> Identities for Cache<G> {
                 *stamp == now && principal.accessor() == &**accessor
             }
         };
-        let is_same = bool::from(identity.secret.as_bytes().ct_eq(secret.as_bytes()));
-        (holds && is_same).then(|| Rc::clone(identity))
+        (holds && is_same_secret(&identity.secret, secret)).then(|| Rc::clone(identity))
     }
 
     fn last_seen(&self, secret: &str) -> Option<Rc<Identity>> {

@@ -1,4 +1,4 @@
-//! The audit log: two events for each request of a client, at its start and at its end.
+//! The audit log: an event at the start of a client's request, and one at its end.
 //!
 //! ```text
 //! text         what a caller has sent, as bounded text without its token
@@ -6,6 +6,7 @@
 //! identities   the accessor and description of a token
 //! response     the status, and the outcome and index of a write
 //! event        the lines
+//! held         the start events that the end of their request may replace
 //! sink         the queues, and the thread that writes the file
 //! ```
 //!
@@ -17,6 +18,7 @@
 //! Invariant: no request waits for the file, and only a logout for the lookup of its token.
 
 mod event;
+mod held;
 mod identities;
 mod objects;
 mod response;
@@ -39,6 +41,7 @@ use curia_runtime::{
 };
 pub use event::{AuditedRequest, Protocol};
 use event::{Calendar, Event, Time, request_json};
+use held::Ticket;
 use identities::{Cache, Identities, Identity};
 pub use objects::Object;
 pub use response::Effect;
@@ -115,6 +118,7 @@ impl Auditor {
             uncached: None,
             request: RefCell::default(),
             is_start_recorded: Cell::new(false),
+            held_start: Cell::new(None),
             is_withheld: request.is_renewal && self.log.omits_renewals(),
             objects: Cell::default(),
             effect: Cell::new(if is_write {
@@ -150,11 +154,26 @@ impl Auditor {
         Audited(entry)
     }
 
-    fn push(&self, event: &Event<'_>) {
-        // The writer's thread counts the drops in the log too, but not while it is blocked.
-        if !self.log.push(self.executor, |out| event.append_to(out))
-            && let Some(others) = self.warnings.admit(Instant::now())
+    fn push(&self, event: &Event<'_>, replaced: Option<Ticket>) {
+        if !self
+            .log
+            .push(self.executor, replaced, |out| event.append_to(out))
         {
+            self.warn_of_drop();
+        }
+    }
+
+    fn hold(&self, event: &Event<'_>) -> Option<Ticket> {
+        let ticket = self.log.hold(self.executor, |out| event.append_to(out));
+        if ticket.is_none() {
+            self.warn_of_drop();
+        }
+        ticket
+    }
+
+    /// The writer's thread counts the drops in the log too, but not while it is blocked.
+    fn warn_of_drop(&self) {
+        if let Some(others) = self.warnings.admit(Instant::now()) {
             log::warn!(
                 target: "agent.audit",
                 "an audit event was dropped because its file is too slow; use a faster disk, or audit.writes_only{}",
@@ -228,6 +247,8 @@ struct Entry {
     uncached: Option<String>,
     request: RefCell<Described>,
     is_start_recorded: Cell<bool>,
+    /// Present if the end may replace the start.
+    held_start: Cell<Option<Ticket>>,
     /// Both events wait for the end, and are recorded only if the request has not succeeded.
     is_withheld: bool,
     objects: Cell<Vec<Object>>,
@@ -278,20 +299,28 @@ impl Entry {
     }
 
     fn record_start(&self) {
-        if !self.is_withheld && !self.is_start_recorded.replace(true) {
-            self.record(self.id, &self.began, None);
+        if self.is_withheld || self.is_start_recorded.replace(true) {
+            return;
+        }
+        let request = self.request.borrow();
+        let start = self.start(&request);
+        if self.auditor.log.omits_starts() {
+            self.held_start.set(self.auditor.hold(&start));
+        } else {
+            self.auditor.push(&start, None);
         }
     }
 
-    fn record(&self, id: u128, time: &Time, end: Option<(&[u8], u16, Effect)>) {
-        self.auditor.push(&Event {
-            id,
+    fn start<'e>(&'e self, request: &'e Described) -> Event<'e> {
+        let identity = self.identity.get();
+        Event {
+            id: self.id,
             protocol: self.protocol,
-            time,
-            auth: self.identity.get().map_or(NO_IDENTITY, |it| &it.json),
-            request: &self.request.borrow().json,
-            end,
-        });
+            time: &self.began,
+            auth: identity.map_or(NO_IDENTITY, |identity| &identity.json),
+            request: &request.json,
+            end: None,
+        }
     }
 
     /// Decides what stands for a token that no lookup has found.
@@ -329,10 +358,13 @@ impl Drop for Entry {
         self.record_start();
         let objects = self.objects.take();
         let objects = objects::json(&objects, self.secret(), status, has_effect);
-        self.record(
-            self.id.wrapping_add(1),
-            &time,
-            Some((&objects, status, effect)),
-        );
+        let request = self.request.borrow();
+        let end = Event {
+            id: self.id.wrapping_add(1),
+            time: &time,
+            end: Some((&objects, status, effect)),
+            ..self.start(&request)
+        };
+        self.auditor.push(&end, self.held_start.get());
     }
 }

@@ -145,13 +145,16 @@ impl Object {
 
 /// The fields `objects` and `objects_omitted`, each after a comma; empty without objects.
 pub(super) fn json(objects: &[Object], secret: &str, status: u16, has_effect: bool) -> Vec<u8> {
+    if objects.is_empty() {
+        return Vec::new();
+    }
     let (shown, omitted) = objects.split_at(objects.len().min(OBJECTS_MAX));
     let names = || shown.iter().flat_map(|object| &object.names);
     let bytes_max = match names().map(|(_, name)| name.len()).sum() {
         0..=NAMES_BYTES_MAX => NAMES_BYTES_MAX,
         _ => NAMES_BYTES_MAX / names().count(),
     };
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(128 * shown.len());
     for object in shown {
         let start = if out.is_empty() {
             r#","objects":["#
@@ -186,9 +189,7 @@ pub(super) fn json(objects: &[Object], secret: &str, status: u16, has_effect: bo
         }
         out.push(b'}');
     }
-    if !shown.is_empty() {
-        out.push(b']');
-    }
+    out.push(b']');
     if !omitted.is_empty() {
         out.extend_from_slice(format!(r#","objects_omitted":{}"#, omitted.len()).as_bytes());
     }

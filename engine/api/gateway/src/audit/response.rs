@@ -2,8 +2,6 @@
 //!
 //! The status alone does not tell the outcome: a check-and-set that fails has 200, and a write with 500 may be applied.
 
-use std::io::Write;
-
 use super::STATUS_ABANDONED;
 
 /// What is known of a request's effect, apart from its status.
@@ -39,12 +37,18 @@ pub(super) fn append(out: &mut Vec<u8>, status: u16, effect: Effect) {
         (Effect::Write, STATUS_ABANDONED | 500) => (Some("unknown"), 0),
         (Effect::Write, _) => (Some("rejected"), 0),
     };
-    write!(out, r#"{{"status":"{status}""#).expect("into memory");
+    let mut digits = itoa::Buffer::new();
+    out.extend_from_slice(br#"{"status":""#);
+    out.extend_from_slice(digits.format(status).as_bytes());
+    out.push(b'"');
     if let Some(outcome) = outcome {
-        write!(out, r#","outcome":"{outcome}""#).expect("into memory");
+        out.extend_from_slice(br#","outcome":""#);
+        out.extend_from_slice(outcome.as_bytes());
+        out.push(b'"');
     }
     if index > 0 {
-        write!(out, r#","index":{index}"#).expect("into memory");
+        out.extend_from_slice(br#","index":"#);
+        out.extend_from_slice(digits.format(index).as_bytes());
     }
     out.push(b'}');
 }

@@ -19,16 +19,20 @@ use std::{
 
 use curia_budget::{Budget, Charge, Kind};
 use curia_config::{audit::AuditOptions, log_file::LogFile};
-use curia_runtime::log_throttle::LogThrottle;
+use curia_runtime::{clock::boottime_ns, log_throttle::LogThrottle};
+
+use super::held::{Held, Ticket};
 
 /// Bytes of one executor's events beyond which further ones are dropped until the thread takes them.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// All queues together take at most this fraction of the memory budget.
 const BUDGET_DIVISOR: usize = 16;
-/// Memory that a queue keeps for the next events, bytes.
-const QUEUE_BYTES_KEPT: usize = 1 << 20;
+/// Memory that an idle batch keeps for the next events, bytes.
+const BATCH_BYTES_KEPT: usize = 256 << 10;
 /// How long events gather before they are written.
 const GATHER_TIME: Duration = Duration::from_millis(5);
+/// How long a start event is held at least. It is released after about twice as long at most.
+const HOLD_TIME: Duration = Duration::from_millis(20);
 /// How often an idle thread checks whether its file was renamed or deleted, so that the space becomes free.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
 /// Between two warnings of one kind.
@@ -51,6 +55,7 @@ struct Shared {
     covers_reads: AtomicBool,
     covers_writes: AtomicBool,
     omits_renewals: AtomicBool,
+    omits_starts: AtomicBool,
     /// The options that the thread has yet to take.
     new_options: Mutex<Option<AuditOptions>>,
     /// By executor.
@@ -63,15 +68,39 @@ struct Shared {
 }
 
 /// Aligned, so that executors share no cache line.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(align(128))]
 struct Queue {
+    batch: Batch,
+    held: Held,
+}
+
+impl Queue {
+    /// If so, the thread may be asleep.
+    fn is_empty(&self) -> bool {
+        self.batch.events == 0 && self.held.is_empty()
+    }
+
+    fn events(&self) -> u64 {
+        self.batch.events + self.held.count() as u64
+    }
+
+    /// As [`Held::age`], into the batch.
+    fn age(&mut self) {
+        let Self { batch, held } = self;
+        held.age(|line| batch.push(|out| out.extend_from_slice(line)));
+    }
+}
+
+/// The events that the thread takes at once.
+#[derive(Debug)]
+struct Batch {
     lines: Vec<u8>,
     events: u64,
     charge: Charge,
 }
 
-impl Default for Queue {
+impl Default for Batch {
     fn default() -> Self {
         Self {
             lines: Vec::new(),
@@ -81,8 +110,19 @@ impl Default for Queue {
     }
 }
 
-impl Queue {
-    fn count_memory(&mut self) {
+impl Batch {
+    fn push(&mut self, event: impl FnOnce(&mut Vec<u8>)) {
+        event(&mut self.lines);
+        self.events += 1;
+        self.charge.follow(self.lines.capacity());
+    }
+
+    /// Keeps the memory that a similar batch needs, because growing copies the lines and faults pages in.
+    fn clear(&mut self) {
+        let kept_bytes = BATCH_BYTES_KEPT.max(4 * self.lines.len());
+        self.lines.clear();
+        self.lines.shrink_to(kept_bytes);
+        self.events = 0;
         self.charge.follow(self.lines.capacity());
     }
 }
@@ -118,6 +158,10 @@ impl AuditLog {
         self.shared
             .omits_renewals
             .store(omits_renewals, Ordering::Release);
+        let omits_starts = options.is_some_and(|options| options.omit_starts);
+        self.shared
+            .omits_starts
+            .store(omits_starts, Ordering::Release);
         let covers_reads = options.is_some_and(|it| !it.writes_only);
         self.shared
             .covers_reads
@@ -162,6 +206,10 @@ impl AuditLog {
         self.shared.omits_renewals.load(Ordering::Acquire)
     }
 
+    pub(super) fn omits_starts(&self) -> bool {
+        self.shared.omits_starts.load(Ordering::Acquire)
+    }
+
     /// Whether it has ever been enabled.
     pub(super) fn has_started(&self) -> bool {
         self.writer.get().is_some()
@@ -175,23 +223,46 @@ impl AuditLog {
         }
     }
 
-    /// Queues the line that `event` appends, or drops it. Returns whether it was queued.
-    pub(super) fn push(&self, executor: u16, event: impl FnOnce(&mut Vec<u8>)) -> bool {
+    /// Queues the line that `event` appends, or drops it. Returns whether it was queued. Only then does it take the
+    /// place of the held event `replaced`.
+    pub(super) fn push(
+        &self,
+        executor: u16,
+        replaced: Option<Ticket>,
+        event: impl FnOnce(&mut Vec<u8>),
+    ) -> bool {
+        let pushed = self.add(executor, |queue| {
+            if let Some(ticket) = replaced {
+                queue.held.withdraw(ticket);
+            }
+            queue.batch.push(event);
+        });
+        pushed.is_some()
+    }
+
+    /// Holds the line that `event` appends, or drops it. It is queued after [`HOLD_TIME`], unless it is replaced.
+    pub(super) fn hold(&self, executor: u16, event: impl FnOnce(&mut Vec<u8>)) -> Option<Ticket> {
+        let mut line = Vec::new();
+        event(&mut line);
+        self.add(executor, |queue| queue.held.insert(line))
+    }
+
+    /// Lets `add` put one event into the executor's queue, unless that is full.
+    fn add<T>(&self, executor: u16, add: impl FnOnce(&mut Queue) -> T) -> Option<T> {
         let mut queue = lock(&self.shared.queues[usize::from(executor)]);
         let share = |budget| budget / BUDGET_DIVISOR / self.shared.queues.len();
         let bytes_max = Budget::process().bytes().map_or(QUEUE_BYTES_MAX, share);
-        if queue.lines.len() >= bytes_max.min(QUEUE_BYTES_MAX) {
+        if queue.batch.lines.len() + queue.held.bytes() >= bytes_max.min(QUEUE_BYTES_MAX) {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);
-            return false;
+            return None;
         }
-        event(&mut queue.lines);
-        queue.count_memory();
-        queue.events += 1;
-        if queue.events == 1 {
-            drop(queue);
+        let was_empty = queue.is_empty();
+        let added = add(&mut queue);
+        drop(queue);
+        if was_empty {
             self.wake();
         }
-        true
+        Some(added)
     }
 
     /// The events that were written, and dropped, since the start.
@@ -214,7 +285,7 @@ impl Drop for AuditWriter {
         };
         if ended.recv_timeout(STOP_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
             let shared = &self.log.shared;
-            let queued: u64 = shared.queues.iter().map(|it| lock(it).events).sum();
+            let queued: u64 = shared.queues.iter().map(|queue| lock(queue).events()).sum();
             let count = queued + shared.taken.load(Ordering::Relaxed);
             let total = count + shared.dropped.load(Ordering::Relaxed);
             log::warn!(
@@ -241,12 +312,26 @@ fn keep_writing(shared: &Shared, mut options: AuditOptions) {
     };
     let try_open = |options: &AuditOptions| open(options).map_err(|it| fail(it, options)).ok();
     let mut file = try_open(&options);
-    let (mut taken, mut reported) = (Queue::default(), 0);
+    // One for each queue, so that a busy queue keeps its memory beside an idle one.
+    let mut spares = Vec::from_iter(shared.queues.iter().map(|_| Batch::default()));
+    let mut reported = 0;
+    let mut aged_at_ns = boottime_ns();
     loop {
         let is_last = shared.is_stopping.load(Ordering::Acquire);
         file.take_if(|it| it.follow_path(SystemTime::now()).is_err());
-        for queue in &shared.queues {
-            mem::swap(&mut taken, &mut lock(queue));
+        let ages = Duration::from_nanos(boottime_ns() - aged_at_ns) >= HOLD_TIME;
+        let mut is_holding = false;
+        for (queue, taken) in shared.queues.iter().zip(&mut spares) {
+            let mut queue = lock(queue);
+            if ages || is_last {
+                queue.age();
+            }
+            if is_last {
+                queue.age();
+            }
+            is_holding |= !queue.held.is_empty();
+            mem::swap(taken, &mut queue.batch);
+            drop(queue);
             shared.taken.store(taken.events, Ordering::Relaxed);
             // After the swap, so that no event that follows a reload goes to the former file.
             let new_options = lock(&shared.new_options).take();
@@ -261,10 +346,11 @@ fn keep_writing(shared: &Shared, mut options: AuditOptions) {
             let lost = rest.iter().filter(|it| **it == b'\n').count() as u64;
             shared.taken.store(0, Ordering::Relaxed);
             shared.dropped.fetch_add(lost, Ordering::Relaxed);
-            (shared.written).fetch_add(mem::take(&mut taken.events) - lost, Ordering::Relaxed);
-            taken.lines.clear();
-            taken.lines.shrink_to(QUEUE_BYTES_KEPT);
-            taken.count_memory();
+            (shared.written).fetch_add(taken.events - lost, Ordering::Relaxed);
+            taken.clear();
+        }
+        if ages {
+            aged_at_ns = boottime_ns();
         }
         let dropped = shared.dropped.load(Ordering::Relaxed);
         if dropped > reported && (is_last || drops.admit(Instant::now()).is_some()) {
@@ -274,7 +360,9 @@ fn keep_writing(shared: &Shared, mut options: AuditOptions) {
         if is_last {
             return;
         }
-        thread::park_timeout(IDLE_CHECK);
+        if !is_holding {
+            thread::park_timeout(IDLE_CHECK);
+        }
         thread::sleep(GATHER_TIME);
         if !shared.covers_writes.load(Ordering::Relaxed) {
             file = None;
@@ -342,7 +430,7 @@ mod tests {
         let (log, _writer) = start(dir.path());
         let line = [&[b'x'; 1023][..], b"\n"].concat();
         let fitting = QUEUE_BYTES_MAX / line.len();
-        let push = |_: &usize| log.push(0, |out| out.extend_from_slice(&line));
+        let push = |_: &usize| log.push(0, None, |out| out.extend_from_slice(&line));
         assert_eq!((0..fitting + 7).filter(push).count(), fitting);
         assert_eq!(log.totals(), [0, 7]);
         let mut reader = fs::File::open(&path).unwrap();
@@ -357,24 +445,54 @@ mod tests {
         let obstacle = dir.path().join("audit");
         fs::write(&obstacle, "").unwrap();
         let (log, _writer) = start(dir.path());
-        assert!(log.push(0, |out| out.extend_from_slice(b"lost\n")));
+        assert!(log.push(0, None, |out| out.extend_from_slice(b"lost\n")));
         wait_for_totals(&log, [0, 1]);
         fs::remove_file(&obstacle).unwrap();
-        assert!(log.push(1, |out| out.extend_from_slice(b"kept\n")));
+        assert!(log.push(1, None, |out| out.extend_from_slice(b"kept\n")));
         wait_for_totals(&log, [1, 1]);
         assert_eq!(fs::read(obstacle.join("audit.json")).unwrap(), b"kept\n");
+    }
+
+    #[test]
+    fn a_held_event_is_written_without_a_further_call_and_at_the_stop() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, writer) = start(dir.path());
+        let ticket = log.hold(0, |out| out.extend_from_slice(b"start\n"));
+        wait_for_totals(&log, [1, 0]);
+        assert!(log.push(0, ticket, |out| out.extend_from_slice(b"end\n")));
+        log.hold(1, |out| out.extend_from_slice(b"open\n")).unwrap();
+        drop(writer);
+        wait_for_totals(&log, [3, 0]);
+        let text = fs::read_to_string(dir.path().join("audit/audit.json")).unwrap();
+        assert!(
+            text.starts_with("start\n") && text.contains("open\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn an_end_replaces_its_held_start_unless_the_queue_is_full() {
+        let (log, _writer) = AuditLog::new(Path::new("unused"), 1);
+        let events = || lock(&log.shared.queues[0]).events();
+        let quick = log.hold(0, |out| out.push(b'\n'));
+        assert!(log.push(0, quick, |out| out.push(b'\n')));
+        assert_eq!(events(), 1);
+        let long = log.hold(0, |out| out.resize(QUEUE_BYTES_MAX, b'\n'));
+        assert!(log.hold(0, |out| out.push(b'\n')).is_none());
+        assert!(!log.push(0, long, |out| out.push(b'\n')));
+        assert_eq!((events(), log.totals()), (2, [0, 2]));
     }
 
     #[test]
     fn a_deleted_directory_is_made_again() {
         let dir = tempfile::tempdir().unwrap();
         let (log, _writer) = start(dir.path());
-        assert!(log.push(0, |out| out.extend_from_slice(b"first\n")));
+        assert!(log.push(0, None, |out| out.extend_from_slice(b"first\n")));
         wait_for_totals(&log, [1, 0]);
         let folder = dir.path().join("audit");
         // The thread may create the file again while the directory is emptied.
         while fs::remove_dir_all(&folder).is_err() {}
-        assert!(log.push(0, |out| out.extend_from_slice(b"second\n")));
+        assert!(log.push(0, None, |out| out.extend_from_slice(b"second\n")));
         wait_for_totals(&log, [2, 0]);
         assert_eq!(fs::read(folder.join("audit.json")).unwrap(), b"second\n");
     }

@@ -43,7 +43,9 @@ pub fn abbreviated(id: &str) -> String {
 /// Appends a JSON string. `secret` is hidden first, so that the cut at `bytes_max` leaves no part of it.
 pub(super) fn string(out: &mut Vec<u8>, text: &str, secret: &str, bytes_max: usize) {
     let is_plain = |byte: u8| (byte >= b' ') & (byte != b'"') & (byte != b'\\');
-    if secret.len() >= SECRET_BYTES_MIN && text.contains(secret) {
+    if text.is_empty() {
+        out.extend_from_slice(b"\"\"");
+    } else if has_secret(text, secret) {
         string(out, &text.replace(secret, HIDDEN), "", bytes_max);
     } else if text.len() > bytes_max {
         let end = (0..=bytes_max).rfind(|at| text.is_char_boundary(*at));
@@ -56,6 +58,14 @@ pub(super) fn string(out: &mut Vec<u8>, text: &str, secret: &str, bytes_max: usi
     } else {
         serde_json::to_writer(out, text).expect("a string into memory");
     }
+}
+
+fn has_secret(text: &str, secret: &str) -> bool {
+    // The standard library finds a short text with vector instructions, and builds tables for one as long as a UUID.
+    let start = secret.get(..SECRET_BYTES_MIN).unwrap_or_default();
+    (SECRET_BYTES_MIN..=text.len()).contains(&secret.len())
+        && text.contains(start)
+        && text.contains(secret)
 }
 
 #[cfg(test)]

@@ -45,6 +45,7 @@ pub(super) fn audit(layer: &Layer, out: &mut Findings) -> Option<AuditOptions> {
     Some(AuditOptions {
         writes_only: layer.is_on("audit.writes_only"),
         omit_renewals: layer.is_on("audit.omit_renewals"),
+        omit_starts: layer.is_on("audit.omit_starts"),
         ..chosen.unwrap_or_default()
     })
 }
@@ -115,6 +116,7 @@ mod tests {
         let expected = AuditOptions {
             writes_only: true,
             omit_renewals: false,
+            omit_starts: false,
             file: LogFileOptions {
                 path: "logs/a.json".into(),
                 bytes_max: Some(1000),

@@ -112,6 +112,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("audit.enabled", Flag),
     ("audit.writes_only", Flag),
     ("audit.omit_renewals", Flag),
+    ("audit.omit_starts", Flag),
     ("audit.sink", Kind::AuditSinks),
     ("audit.rpc_enabled", Ignored),
     ("standby", Object),

@@ -13,7 +13,6 @@ mod retry;
 use std::{
     cell::{Cell, RefCell},
     future::pending,
-    net::SocketAddr,
     rc::Rc,
     time::{Duration, Instant},
 };
@@ -79,7 +78,8 @@ struct Flight {
 pub(super) struct Carrier {
     caller: NativeCaller<AnyRouter>,
     requester: Rc<Requester>,
-    address: Option<SocketAddr>,
+    /// The client's address, for the audit log.
+    address: String,
     upstream: Rc<Upstream>,
     link: Link,
     to_server: Rc<WriteBuffer>,
@@ -208,7 +208,10 @@ impl Carrier {
         let (decoder, token) = opening.answer(&to_client, &opened.hello, token)?;
         let carrier = Rc::new(Self {
             requester: caller.requester(),
-            address: caller.address(),
+            address: caller
+                .address()
+                .map(|at| at.to_string())
+                .unwrap_or_default(),
             caller,
             upstream,
             link: opened.link,
@@ -306,7 +309,7 @@ impl Carrier {
     fn admit(&self, frame: &mut Frame, connection_token: &Token) -> Result<Flight, Failure> {
         let service = self.caller.service();
         let mut request = NativeRequest::new(frame, connection_token);
-        let admitted = request.admit(&service, self.address, Some(&self.caller))?;
+        let admitted = request.admit(&service, &self.address, Some(&self.caller))?;
         // Size limits apply on both agents. Records are validated by the server alone.
         if let Ok(NativeContent::Command(command)) = request.content()
             && let Err(why) = service.check_sent(command, None)

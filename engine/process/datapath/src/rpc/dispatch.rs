@@ -80,6 +80,8 @@ pub struct Dispatcher {
     requester: Rc<Requester>,
     /// The address of the sender.
     address: Option<SocketAddr>,
+    /// The same for the audit log.
+    address_text: String,
     /// Present for a client that has come by an HTTP address, whose rules then apply.
     caller: Option<NativeCaller<AnyRouter>>,
     share: Share,
@@ -121,6 +123,7 @@ impl Dispatcher {
             sender,
             requester,
             address,
+            address_text: address.map(|at| at.to_string()).unwrap_or_default(),
             caller: None,
             share,
             reservations: Reservations::default(),
@@ -282,7 +285,8 @@ impl Dispatcher {
         token: &Token,
     ) -> Result<(), Failure> {
         let mut received = NativeRequest::new(frame, token);
-        let mut admitted = received.admit(&serving.service, self.address, self.caller.as_ref())?;
+        let mut admitted =
+            received.admit(&serving.service, &self.address_text, self.caller.as_ref())?;
         let result = match self.accept_from_client(serving, &mut received, &mut admitted) {
             Ok(Some(accepted)) => self.route(serving, frame, accepted, admitted),
             Ok(None) => {

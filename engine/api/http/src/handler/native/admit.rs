@@ -5,8 +5,6 @@
 //!
 //! Invariant: each request that reaches [`admit`] is audited exactly once, also if it is refused or dropped.
 
-use std::net::SocketAddr;
-
 use curia_config::http_limits::TXN_BODY_BYTES_MAX;
 use curia_gateway::{
     Gateway,
@@ -54,7 +52,7 @@ pub struct NativePermit {
 pub(crate) fn admit<G: Gateway, P>(
     context: &Context<G>,
     request: &mut NativeRequest<'_>,
-    address: Option<SocketAddr>,
+    address: &str,
     caller: Option<&NativeCaller<G>>,
 ) -> Result<NativeAdmitted<P>, Failure> {
     let is_write = request.frame.kind == FrameKind::Propose;

@@ -1,11 +1,11 @@
 //! Describes the requests of native clients for the audit log: their kind and their objects, never a value.
 
-use std::{borrow::Cow, net::SocketAddr};
+use std::borrow::Cow;
 
 use curia_fsm::{LogCommand, records::RecordOp, sessions::SessionVerb};
 use curia_gateway::audit::{Audited, AuditedRequest, Object, Protocol, text_of};
 use curia_query::RecordQuery;
-use wire::{Command, QueryBody, TxnOps};
+use wire::{Command, KvVerb, QueryBody, TxnOps};
 
 use super::request::{NativeContent, NativeRequest};
 use crate::handler::admit::BeginAudit;
@@ -13,7 +13,7 @@ use crate::handler::admit::BeginAudit;
 /// Describes a request to `begin`.
 pub(super) fn describe(
     request: &NativeRequest<'_>,
-    client: Option<SocketAddr>,
+    address: &str,
     begin: BeginAudit<'_>,
 ) -> Audited {
     let described = match request.content() {
@@ -28,7 +28,7 @@ pub(super) fn describe(
         operation: &operation,
         is_renewal: is_renewal(request),
         endpoint: &endpoint,
-        remote_addr: &client.map(|it| it.to_string()).unwrap_or_default(),
+        remote_addr: address,
         ..AuditedRequest::default()
     });
     audited.name(objects);
@@ -52,22 +52,38 @@ fn bare(operation: &'static str) -> Described {
     (operation.into(), String::new(), Vec::new())
 }
 
-fn of_key(operation: impl Into<Cow<'static, str>>, key: &[u8]) -> Described {
-    (
-        operation.into(),
-        ["kv/", &text_of(key)].concat(),
-        Vec::new(),
-    )
+fn of_key(operation: &'static str, key: &[u8]) -> Described {
+    let key = text_of(key);
+    let mut endpoint = String::with_capacity("kv/".len() + key.len());
+    endpoint.push_str("kv/");
+    endpoint.push_str(&key);
+    (operation.into(), endpoint, Vec::new())
 }
 
+/// The endpoint has the key if there is only one, as for a counter, an append or a put with a TTL.
 fn of_txn(operation: &'static str, ops: &TxnOps<'_>) -> Described {
+    let mut keys = ops.iter().map(|op| op.key);
+    let only = keys.next().filter(|first| keys.all(|key| key == *first));
+    let (operation, endpoint, _) = of_key(operation, only.unwrap_or_default());
     let objects = ops.iter().map(|op| Object::of_key(op.verb, op.key));
-    (operation.into(), "kv/".into(), objects.collect())
+    (operation, endpoint, objects.collect())
+}
+
+fn name_of(verb: KvVerb) -> &'static str {
+    match verb {
+        KvVerb::Set => "Set",
+        KvVerb::Delete => "Delete",
+        KvVerb::DeleteCas => "DeleteCas",
+        KvVerb::DeleteTree => "DeleteTree",
+        KvVerb::Cas => "Cas",
+        KvVerb::Lock => "Lock",
+        KvVerb::Unlock => "Unlock",
+    }
 }
 
 fn of_command<'f>(request: &NativeRequest<'f>, command: &Command<'f>) -> Described {
     match command {
-        Command::Kv(kv) => of_key(format!("{:?}", kv.verb), kv.key),
+        Command::Kv(kv) => of_key(name_of(kv.verb), kv.key),
         Command::Txn(ops) => of_txn("Txn", ops),
         Command::Record(record) => {
             let objects = match request.record_command(*record) {

@@ -146,7 +146,7 @@ tls {{
 }}
 auto_encrypt {{ allow_tls = true }}
 ui_config    {{ enabled = true }}
-audit        {{ enabled = true, writes_only = true, omit_renewals = true }}
+audit        {{ enabled = true, writes_only = true, omit_renewals = true, omit_starts = true }}
 "#
     )
 }
