@@ -15,12 +15,23 @@ pub type ServerBenchmark = (&'static str, fn(&str) -> Result<f64, String>);
 pub const ALL: &[ServerBenchmark] = &[
     ("server/http-get", |name| http(name, Operation::Get)),
     ("server/http-put", |name| http(name, Operation::Put)),
-    ("server/native-get", |name| native(name, Operation::Get, 1)),
-    ("server/native-put", |name| native(name, Operation::Put, 1)),
+    ("server/native-get", |name| {
+        native(name, Operation::Get, 1, "")
+    }),
+    ("server/native-put", |name| {
+        native(name, Operation::Put, 1, "")
+    }),
     ("server/native-put-8", |name| {
-        native(name, Operation::Put, 8)
+        native(name, Operation::Put, 8, "")
+    }),
+    ("server/native-put-audit", |name| {
+        native(name, Operation::Put, 1, AUDIT)
     }),
 ];
+
+/// The audit log as `curia cluster` sets it.
+const AUDIT: &str =
+    "audit { enabled = true, writes_only = true, omit_renewals = true, omit_starts = true }";
 
 /// The keys in use, and the native requests that arrive together.
 const KEYS: usize = 64;
@@ -43,7 +54,7 @@ fn value(number: usize) -> String {
 
 /// One request at a time, on one connection.
 fn http(name: &str, operation: Operation) -> Result<f64, String> {
-    let mut server = ProfiledServer::start(name, 1)?;
+    let mut server = ProfiledServer::start(name, 1, "")?;
     let mut client = HttpClient::with_new_token(&mut server)?;
     let mut send = |operation: Operation, number: usize| {
         let path = format!("/v1/kv/{}", key(number));
@@ -59,8 +70,8 @@ fn http(name: &str, operation: Operation) -> Result<f64, String> {
 }
 
 /// [`KEYS`] requests at a time, on a connection that was upgraded from HTTP.
-fn native(name: &str, operation: Operation, shards: u16) -> Result<f64, String> {
-    let mut server = ProfiledServer::start(name, shards)?;
+fn native(name: &str, operation: Operation, shards: u16, settings: &str) -> Result<f64, String> {
+    let mut server = ProfiledServer::start(name, shards, settings)?;
     let mut client = NativeClient::upgrade(HttpClient::with_new_token(&mut server)?, shards)?;
     server.retry(|| client.burst(Operation::Put, 0))?;
     let instructions = server.count(|sample| client.burst(operation, sample + 1))?;

@@ -37,8 +37,8 @@ pub struct ProfiledServer {
 }
 
 impl ProfiledServer {
-    /// Starts the `curia` in the folder of this program, for the benchmark `name`.
-    pub fn start(name: &str, shards: u16) -> Result<Self, String> {
+    /// Starts the `curia` in the folder of this program, for the benchmark `name`. `more_settings` are HCL.
+    pub fn start(name: &str, shards: u16, more_settings: &str) -> Result<Self, String> {
         let program =
             env::current_exe().map_err(|error| format!("this program's path: {error}"))?;
         // The loader only warns of a library that it cannot preload.
@@ -62,7 +62,8 @@ impl ProfiledServer {
               enabled = true
               default_policy = "deny"
               tokens {{ initial_management = "{MANAGEMENT_TOKEN}" }}
-            }}"#
+            }}
+            {more_settings}"#
         );
         // The paths are relative, because `LD_PRELOAD` cannot have a space.
         let child = callgrind::command()

@@ -17,11 +17,11 @@ use curia_state::Tables;
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
 use flatbuffers::FlatBufferBuilder;
 use wire::{
-    ClusterId, FrameDecoder, FrameKind, Member, RaftEnvelope, ServerId, Uuid, decode_raft_frame,
-    encode_raft_frame, limits,
+    ClusterId, Frame, FrameDecoder, FrameKind, Member, RaftEnvelope, ServerId, Uuid,
+    decode_raft_frame, encode_raft_frame, limits,
 };
 
-use super::{SHARD, frames::receive};
+use super::{SHARD, frames::receive, tls::Encrypted};
 use crate::{counters::exclude, disk::CountingDisk};
 
 /// The servers of a cluster.
@@ -120,6 +120,8 @@ struct Server {
     events: Vec<Event>,
     /// The connection from each server.
     decoders: [FrameDecoder; SERVERS],
+    /// Its TLS sessions, if it has any.
+    sessions: [Option<Encrypted>; SERVERS],
 }
 
 /// A cluster with a leader.
@@ -150,6 +152,7 @@ impl Cluster {
                 snapshot_disk: CountingDisk::default(),
                 events: Vec::new(),
                 decoders: [limits::FRAME_BYTES_MAX; SERVERS].map(FrameDecoder::new),
+                sessions: Default::default(),
             }
         };
         let mut cluster = Self {
@@ -170,6 +173,13 @@ impl Cluster {
         };
         cluster.leader = cluster.servers.iter().position(leads).expect("a leader");
         cluster
+    }
+
+    /// Uses TLS between the servers from now on.
+    pub fn encrypt(&mut self) {
+        for server in &mut self.servers {
+            server.sessions.fill_with(|| Some(Encrypted::connect()));
+        }
     }
 
     /// Gives the leader these requests in one turn, and passes the reply to each to `replied`.
@@ -273,8 +283,9 @@ impl Cluster {
     fn deliver(&mut self, from: usize, to: usize) {
         let server = &mut self.servers[to];
         let decoder = &mut server.decoders[from];
+        let sessions = &mut server.sessions[from];
         let from = ServerId(from as u64 + 1);
-        receive(decoder, &mut self.frames, |frame| {
+        let received = |frame: Frame| {
             let shard = frame.shard;
             server.events.push(if frame.kind == FrameKind::Raft {
                 let messages = decode_raft_frame(&frame.payload, &frame.blob);
@@ -287,6 +298,10 @@ impl Cluster {
                 let transfer = Transfer::from_frame(&frame).expect("a valid frame");
                 transfer.expect("a transfer").into_event(from, shard)
             });
-        });
+        };
+        match sessions {
+            None => receive(decoder, &mut self.frames, received),
+            Some(sessions) => sessions.receive(decoder, &mut self.frames, received),
+        }
     }
 }

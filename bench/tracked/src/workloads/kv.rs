@@ -52,7 +52,17 @@ fn filled() -> Cluster {
 
 /// Commits `puts` writes, `batch` at a time. Every second one replaces a key; the others add one.
 pub fn put(batch: u64, puts: u64) -> Measured {
+    put_on(filled(), batch, puts)
+}
+
+/// The same with TLS between the servers.
+pub fn put_with_tls(batch: u64, puts: u64) -> Measured {
     let mut cluster = filled();
+    cluster.encrypt();
+    put_on(cluster, batch, puts)
+}
+
+fn put_on(mut cluster: Cluster, batch: u64, puts: u64) -> Measured {
     // Followers apply a batch when the next arrives, so the one before the region must have the same size.
     write(&mut cluster, (0..batch).map(command).collect(), batch);
     let numbers = (0..puts).map(|number| number + number % 2 * KEYS);

@@ -10,6 +10,7 @@ mod frames;
 mod kv;
 mod log;
 mod records;
+mod tls;
 
 use bytes::Bytes;
 use wire::{Command, KvCommand, KvVerb, ReadMode, ShardId};
@@ -34,6 +35,7 @@ pub const ALL: &[Benchmark] = &[
     ("read/get-consistent", || kv::get(ReadMode::Consistent)),
     ("read/list", kv::list),
     ("write/batch", || kv::put(BATCH, 2048)),
+    ("write/batch-tls", || kv::put_with_tls(BATCH, 2048)),
     ("write/check", records::check_update),
     ("write/renewal", records::renewal),
     ("write/single", || kv::put(1, 256)),
