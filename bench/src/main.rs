@@ -56,7 +56,7 @@ enum Mode {
     Throughput(bench::measure::commands::throughput::Options),
     /// Measure: CPU time per request and thread with many executors, alternating with a baseline.
     Cores(bench::measure::commands::cores::Options),
-    /// Measure: the rate with TLS on every connection, alternating with the rate without.
+    /// Measure: the CPU time of a put with a cluster key, and with all of `curia cluster`, beside plain text.
     Tls(bench::measure::commands::tls::Options),
     /// Measure: listings and gets between servers that are far apart. It needs root.
     Distance(bench::measure::commands::distance::Options),

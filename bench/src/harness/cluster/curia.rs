@@ -76,7 +76,7 @@ pub(super) fn status(cluster: &Cluster, position: usize, timeout: Duration) -> R
 
 /// Gauges of one server.
 #[derive(Clone, Debug, Default)]
-pub struct Metrics(Value);
+pub struct Metrics(pub Value);
 
 impl Metrics {
     /// The value of the gauge or counter `name`; `None` if the server has none of that name.

@@ -66,7 +66,7 @@ pub struct Options {
 }
 
 #[derive(Serialize)]
-pub(super) struct Row {
+struct Row {
     in_flight: usize,
     pair: usize,
     before: f64,
@@ -169,14 +169,14 @@ pub fn run(options: &Options) -> Result<()> {
 }
 
 /// The comparison of two clusters on each rung of a ladder.
-pub(super) struct Pairs<'a> {
+struct Pairs<'a> {
     ladder: &'a LadderOptions,
     runner: Runner,
 }
 
 impl<'a> Pairs<'a> {
     /// Refuses options that cannot be run.
-    pub(super) fn new(ladder: &'a LadderOptions, pairs: usize) -> Result<Self> {
+    fn new(ladder: &'a LadderOptions, pairs: usize) -> Result<Self> {
         ladder.check()?;
         if pairs == 0 {
             return Err(Error::Usage("--pairs must be at least 1".into()));
@@ -186,7 +186,7 @@ impl<'a> Pairs<'a> {
     }
 
     /// Returns the medians of the second subject against the first. `raw` gets each pair.
-    pub(super) fn measure(
+    fn measure(
         &self,
         title: String,
         subjects: &mut [Subject],

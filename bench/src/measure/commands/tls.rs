@@ -1,38 +1,70 @@
-//! `curia-bench tls`: the cost of TLS on every connection.
+//! `curia-bench tls`: the CPU time of a put on protected clusters, as a ratio to plain text.
 //!
-//! This is a preset of `curia-bench pairs`, for both protocols. The second cluster verifies certificates
-//! in both directions, between its servers and from the load generator, and has a cluster key.
+//! Three clusters take short turns: one in plain text, one with only a cluster key, and one with all that
+//! `curia cluster` installs. The load is that of `curia benchmark`, at the leader's HTTP or HTTPS address.
 
-use clap::Args;
+use std::{sync::Arc, thread::sleep, time::Duration};
+
+use clap::{Args, value_parser};
+use curia_harness::{HTTP_PORT, acl, flags};
+use curia_load::{
+    Address,
+    benchmark::{Agent, Protocol},
+};
 use curia_tls::Connector;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::pairs::Pairs;
 use crate::{
-    Result,
+    Error, Result,
     harness::{
-        cluster::{
-            curia::{KvDialect, SERVER_PORT},
-            pki::Pki,
-        },
-        command::{Common, CuriaBinary, CuriaFlags, LadderOptions, Progress, ShapeOptions},
+        cluster::{Cluster, curia, pki::Pki, secured::SERVER_NAME, wait_until},
+        command::{Common, CuriaBinary, CuriaFlags, Progress},
         guard::Scratch,
+        http,
+        report::table::{Table, optional},
     },
     measure::{
-        load::{Frames, Http, Load, Mux},
-        subject::{Protocol, Subject},
+        counters::Meter,
+        load::{Consistency, Ledger, Load, Op, Rung, Shape, Until, Unwatched},
+        runner::{Runner, ratios},
+        slice::Slice,
     },
 };
 
+const SERVERS: usize = 3;
 const HTTPS_PORT: u16 = 8501;
-const SERVER_NAME: &str = "server.dc1.consul";
+/// The token of the load, which may write only its keys.
+const TOKEN: &str = "b0000000-0000-4000-8000-000000000002";
+const RECOVERY_TOKEN: &str = "b0000000-0000-4000-8000-000000000003";
+const REQUEST_MAX: Duration = Duration::from_secs(15);
+const SLICE_TIME: Duration = Duration::from_millis(200);
+/// Follows a slice's last reply, so that the work of the followers and of the audit log's thread counts.
+const SETTLE_TIME: Duration = Duration::from_millis(10);
+/// Rounds that fill the watch history and format the segments.
+const WARM_UP_ROUNDS: usize = 4;
+
+/// The protocol, the bytes of a value, the requests in flight, and the keys.
+const LOADS: [(Protocol, usize, usize, usize); 4] = [
+    (Protocol::Native, 256, 256, 1024),
+    (Protocol::Http, 256, 256, 1024),
+    (Protocol::Native, 64 << 10, 32, 32),
+    (Protocol::Http, 64 << 10, 32, 32),
+];
+const SETUPS: [&str; 3] = ["plain text", "cluster key", "curia cluster"];
+const COLUMNS: &[&str] = &[
+    "protocol",
+    "value bytes",
+    "in flight",
+    "set-up",
+    "per s",
+    "CPU µs",
+    "CPU ratio",
+    "ratio of a round",
+];
 
 /// Options of the subcommand.
 #[derive(Args, Debug)]
-#[command(
-    mut_arg("in_flight", |arg| arg.default_value("256")),
-    mut_arg("seconds", |arg| arg.default_value("2"))
-)]
+#[command(mut_arg("flags", |arg| arg.default_value("default")))]
 pub struct Options {
     #[command(flatten)]
     common: Common,
@@ -40,79 +72,182 @@ pub struct Options {
     curia: CuriaBinary,
     #[command(flatten)]
     server: CuriaFlags,
-    #[command(flatten)]
-    shape: ShapeOptions,
-    #[command(flatten)]
-    ladder: LadderOptions,
-    /// Servers of each cluster.
-    #[arg(long, default_value_t = 3)]
-    servers: usize,
-    /// Number of pairs of runs, with and without TLS, for each protocol.
-    #[arg(long, default_value_t = 8)]
-    pairs: usize,
+    /// Slices of 0.2 s for each load and cluster.
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u16).range(1..))]
+    rounds: u16,
 }
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    let pairs = Pairs::new(&options.ladder, options.pairs)?;
     let product = options.curia.product()?;
     let site = options.common.site()?;
     let mut report = options.common.report("tls", &site);
     let mut progress = Progress::new();
     let files = Scratch::create(site.data_dir(), "tls", false)?;
     let pki = Pki::create(product.binary(), files.path())?;
-    let config_flag = pki.config_flag("server", json!({"ports": {"https": HTTPS_PORT}}))?;
-    let connector = pki.connector()?;
-    let mut secured = options.server.flags.clone();
-    secured.0.push(config_flag);
-    let mut subjects = Vec::new();
-    for (at, flags) in [&options.server.flags, &secured].into_iter().enumerate() {
-        progress.say(format!("start cluster {}", at + 1));
-        let (shape, place) = (options.shape.shape(), site.place().beside(at));
-        let (product, servers) = (product.clone(), options.servers);
-        let mut subject =
-            Subject::start_with(product, flags, Protocol::Http, servers, shape, &place)?;
-        subject.fill(&mut progress)?;
-        subjects.push(subject);
+    let protections = [
+        None,
+        Some(flags::CLUSTER_KEY.to_owned()),
+        Some(pki.config_flag("server", production())?),
+    ];
+    progress.say("start the clusters");
+    let mut clusters = Vec::new();
+    for (at, protection) in protections.into_iter().enumerate() {
+        let mut flags = options.server.flags.clone();
+        flags.0.extend(protection);
+        // Early snapshots keep the nine logs short.
+        let settings = [
+            "raft_snapshot_interval=5s",
+            "raft_snapshot_threshold=500",
+            "log.segment_mb=16",
+            "limits.http_max_conns_per_client=2000",
+        ];
+        flags.0.extend(settings.map(|text| format!("-set={text}")));
+        let place = site.place().beside(at);
+        clusters.push(place.start(product.clone(), &flags, SERVERS)?);
     }
-    for protocol in [Protocol::Native, Protocol::Http] {
-        subjects[0].switch(protocol)?;
-        let load = encrypted_load(&mut subjects[1], protocol, connector.clone())?;
-        subjects[1].set_load(load)?;
-        let title = format!(
-            "{:?} over {}, {} servers, {} pairs: with TLS (after) to without (before)",
-            options.ladder.op,
-            protocol.name(),
-            options.servers,
-            options.pairs,
-        );
-        let table = pairs.measure(title, &mut subjects, &mut progress, |row| {
-            report.raw(&json!({"protocol": protocol, "pair": row}));
-        })?;
-        report.table(table);
+    create_token(&mut clusters[2])?;
+    let connectors = [None, None, Some(pki.connector()?)];
+    let title = format!("Puts on {SERVERS} servers with {}", options.server.flags);
+    let mut table = Table::new(title, COLUMNS);
+    for (protocol, value_bytes, in_flight, keys) in LOADS {
+        let name = format!("{protocol:?}").to_lowercase();
+        progress.say(format!("{name}, {value_bytes} bytes"));
+        let shape = Shape {
+            key_bytes: 64,
+            value_bytes,
+            keys,
+        };
+        let mut generators = Vec::new();
+        for (cluster, connector) in clusters.iter_mut().zip(&connectors) {
+            let mut load = leader(cluster, connector.clone())?.load(protocol)?;
+            load.connect(in_flight)?;
+            generators.push((load, Ledger::new(shape)?));
+        }
+        let mut take = |at: usize| {
+            let (load, ledger) = &mut generators[at];
+            slice(&clusters[at], &mut **load, ledger, in_flight)
+        };
+        Runner::new(WARM_UP_ROUNDS).run(SETUPS.len(), |step| take(step.subject))?;
+        let runner = Runner::new(options.rounds.into());
+        let slices = runner.run(SETUPS.len(), |step| take(step.subject))?;
+        for (setup, own) in SETUPS.into_iter().zip(&slices) {
+            let cpu_us = Vec::from_iter(own.iter().map(Slice::cpu_us));
+            report.raw(&json!({"protocol": name, "value_bytes": value_bytes, "setup": setup, "cpu_us": cpu_us}));
+            let mut row = vec![
+                name.clone(),
+                value_bytes.to_string(),
+                in_flight.to_string(),
+                setup.to_owned(),
+            ];
+            row.extend(cells(own, &slices[0]));
+            table.row(row);
+        }
     }
+    check_audit_log(&clusters[2])?;
     progress.clear();
-    report.note(format!("{}.", options.shape.shape()));
+    report.table(table);
     report.note(
-        "Figures are medians over the pairs. CPU time is per operation: of all servers together, and \
-         of the load generator with TLS, which shares the processors with the servers.",
+        "CPU time is that of all servers for one put, as a mean over all slices. `curia cluster` has mutual TLS \
+         between the servers, HTTPS, ACLs and the audit log, which has dropped no event.",
     );
     options.common.finish(&report)
 }
 
-fn encrypted_load(
-    subject: &mut Subject,
-    protocol: Protocol,
-    connector: Connector,
-) -> Result<Box<dyn Load>> {
-    let nodes = subject.cluster().nodes();
-    let at = |port| nodes.iter().map(|node| node.at(port)).collect();
-    Ok(match protocol {
-        Protocol::Native => {
-            Box::new(Mux::new(Frames, at(SERVER_PORT))?.with_tls(connector, SERVER_NAME))
+/// The settings of `curia cluster` that a put passes, apart from the certificates and the cluster key.
+fn production() -> Value {
+    let tokens = json!({"initial_management": acl::ROOT, "agent": acl::ROOT, "agent_recovery": RECOVERY_TOKEN});
+    let mut config = acl::config(tokens);
+    config["ports"] = json!({"https": HTTPS_PORT});
+    config["telemetry"] = json!({"prometheus_retention_time": "60s", "disable_hostname": true});
+    config["audit"] =
+        json!({"enabled": true, "writes_only": true, "omit_renewals": true, "omit_starts": true});
+    config
+}
+
+fn as_root(cluster: &Cluster, at: usize, method: &str, path: &str, body: &str) -> Result<Value> {
+    let host = cluster.http_addresses()[at];
+    let request = http::request(method, &acl::with(path, acl::ROOT), host, body.as_bytes());
+    let response = http::fetch(host, &request, REQUEST_MAX)?;
+    let text = String::from_utf8_lossy(&response.body);
+    match (response.status, serde_json::from_str(&text)) {
+        (200, Ok(document)) => Ok(document),
+        (status, _) => Err(Error::Server(format!(
+            "{method} {host}{path}: {status} {text}"
+        ))),
+    }
+}
+
+fn create_token(cluster: &mut Cluster) -> Result<()> {
+    let leader = cluster.wait_ready()?;
+    let put = |path, body: &Value| as_root(cluster, leader, "PUT", path, &body.to_string());
+    let policy = json!({"Name": "bench", "Rules": r#"key_prefix "bench/" { policy = "write" }"#});
+    wait_until("a policy", || put("/v1/acl/policy", &policy).map(Some))?;
+    let token = json!({"SecretID": TOKEN, "Description": "The load generator", "Policies": [{"Name": "bench"}]});
+    put("/v1/acl/token", &token).map(drop)
+}
+
+/// The leader's address. With `connector` it is that of HTTPS, and the requests have [`TOKEN`].
+fn leader(cluster: &mut Cluster, connector: Option<Connector>) -> Result<Arc<Agent>> {
+    let position = cluster.wait_ready()?;
+    let (port, token) = match connector {
+        Some(_) => (HTTPS_PORT, format!("X-Consul-Token: {TOKEN}\r\n")),
+        None => (HTTP_PORT, String::new()),
+    };
+    let address = cluster.nodes()[position].at(port);
+    Ok(Arc::new(Agent {
+        address: Address::Tcp(address),
+        tls: connector.map(|connector| (connector, SERVER_NAME.to_owned())),
+        base_path: String::new(),
+        query: String::new(),
+        headers: format!("Host: {address}\r\n{token}"),
+    }))
+}
+
+fn slice(
+    cluster: &Cluster,
+    load: &mut dyn Load,
+    ledger: &mut Ledger,
+    in_flight: usize,
+) -> Result<Slice> {
+    let rung = Rung {
+        op: Op::Put,
+        consistency: Consistency::Default,
+        in_flight,
+        until: Until::Time(SLICE_TIME),
+    };
+    Meter::of(cluster.pids()).measure(|| {
+        let outcome = load.run(&rung, ledger, &mut Unwatched)?;
+        if outcome.failed() > 0 {
+            return Err(cluster.failure(&format!("requests failed: {:?}", outcome.errors)));
         }
-        Protocol::Http => {
-            Box::new(Mux::new(Http(KvDialect), at(HTTPS_PORT))?.with_tls(connector, SERVER_NAME))
-        }
+        sleep(SETTLE_TIME);
+        Ok(outcome)
     })
+}
+
+/// The ratio is that of the totals, because a median would leave out the rotations of the audit log.
+fn cells(own: &[Slice], plain: &[Slice]) -> [String; 4] {
+    let total = Slice::total(own);
+    let both = total.cpu_us().zip(Slice::total(plain).cpu_us());
+    [
+        optional(total.rate()),
+        optional(total.cpu_us()),
+        optional(both.map(|(own, plain)| own / plain)),
+        ratios(own, plain, Slice::cpu_us).to_string(),
+    ]
+}
+
+/// Fails if events were dropped, which would have cost less.
+fn check_audit_log(cluster: &Cluster) -> Result<()> {
+    for at in 0..SERVERS {
+        let metrics = as_root(cluster, at, "GET", "/v1/agent/metrics", "")?;
+        let dropped = curia::Metrics(metrics).get("curia.audit.dropped");
+        if dropped != Some(0.0) {
+            let what =
+                format!("curia.audit.dropped is {dropped:?} instead of 0; use a faster disk");
+            return Err(cluster.failure(&what));
+        }
+    }
+    Ok(())
 }

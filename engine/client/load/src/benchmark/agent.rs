@@ -46,7 +46,8 @@ impl Agent {
         Ok(*hello.expect("a connection is ready only after the Hello"))
     }
 
-    pub(super) fn load(self: &Arc<Self>, protocol: Protocol) -> Result<Box<dyn Load + Send>> {
+    /// A generator of requests in this protocol.
+    pub fn load(self: &Arc<Self>, protocol: Protocol) -> Result<Box<dyn Load + Send>> {
         Ok(match protocol {
             Protocol::Http => Box::new(self.mux(Http(Arc::clone(self)))?),
             Protocol::Native => Box::new(self.mux(Upgrade::new(self, &self.hello()?))?),
