@@ -13,6 +13,7 @@ use std::{
     borrow::Cow,
     cell::Cell,
     io::Write,
+    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -27,7 +28,7 @@ use super::{
 const ENDPOINT_BYTES_MAX: usize = 3 * KEY_BYTES_MAX + 64;
 
 /// Bytes of a start event apart from `auth` and `request`, rounded up.
-const FRAME_BYTES: usize = 256;
+pub(super) const FRAME_BYTES: usize = 256;
 
 /// The protocol of a request.
 #[derive(Clone, Copy, Debug, Default)]
@@ -91,8 +92,13 @@ impl Calendar {
     }
 }
 
+/// The id with these halves. They are stored apart, because a `u128` needs an aligned allocation, which is slower.
+pub(super) fn id_of([upper, lower]: [u64; 2]) -> u128 {
+    u128::from(upper) << 64 | u128::from(lower)
+}
+
 /// The field `request`. Its `id` is that of the first event. `secret` is hidden in every text that a caller chooses.
-pub(super) fn request_json(id: u128, request: &AuditedRequest<'_>, secret: &str) -> Vec<u8> {
+pub(super) fn request_json(id: u128, request: &AuditedRequest<'_>, secret: &str) -> Arc<[u8]> {
     let mut text = Vec::with_capacity(256 + request.endpoint.len());
     text.extend_from_slice(br#"{"id":""#);
     text.extend_from_slice(&uuid(id));
@@ -121,7 +127,7 @@ pub(super) fn request_json(id: u128, request: &AuditedRequest<'_>, secret: &str)
     } else {
         b"}}"
     });
-    text
+    text.into()
 }
 
 /// One event. Its byte strings are JSON.

@@ -3,7 +3,7 @@
 //! The resolver knows only the accessor, so the token is read once more, and again after it has changed. An identity
 //! names a caller, and never authorizes one.
 
-use std::{cell::RefCell, pin::Pin, rc::Rc};
+use std::{cell::RefCell, pin::Pin, rc::Rc, sync::Arc};
 
 use ahash::RandomState;
 use curia_budget::{Budget, Kind, Lru};
@@ -26,7 +26,7 @@ const IDENTITIES_MIN: usize = 256;
 pub(super) struct Identity {
     pub(super) secret: Box<str>,
     /// The field `auth`.
-    pub(super) json: Vec<u8>,
+    pub(super) json: Arc<[u8]>,
     validity: Validity,
 }
 
@@ -64,7 +64,7 @@ impl Identity {
         json.push(b'}');
         Rc::new(Self {
             secret: secret.into(),
-            json,
+            json: json.into(),
             validity,
         })
     }
@@ -82,7 +82,7 @@ impl Identity {
             Validity::Stamp(_) => 0,
             Validity::Resolved(_, accessor) => accessor.len(),
         };
-        size_of::<Self>() + self.secret.len() + self.json.capacity() + accessor_bytes
+        size_of::<Self>() + self.secret.len() + self.json.len() + accessor_bytes
     }
 }
 

@@ -40,13 +40,13 @@ use curia_runtime::{
     pacing::{self, Work},
 };
 pub use event::{AuditedRequest, Protocol};
-use event::{Calendar, Event, Time, request_json};
-use held::Ticket;
+use event::{Calendar, Event, id_of, request_json};
+use held::{Start, Ticket};
 use identities::{Cache, Identities, Identity};
 pub use objects::Object;
 pub use response::Effect;
 pub use sink::{AuditLog, AuditWriter};
-pub use text::{HIDDEN, abbreviated, text_of};
+pub use text::{HIDDEN, abbreviated, has_byte, text_of};
 use wire::Uuid;
 
 use crate::{Cluster, auth::AclResolver};
@@ -65,7 +65,10 @@ pub struct Auditor {
     log: Arc<AuditLog>,
     executor: u16,
     identities: Box<dyn Identities>,
-    next_id: Cell<u128>,
+    /// The halves of the next request's id.
+    next_id: Cell<[u64; 2]>,
+    /// [`NO_IDENTITY`], in the form that events share.
+    no_identity: Arc<[u8]>,
     calendar: Calendar,
     lookups: Cell<usize>,
     warnings: LogThrottle,
@@ -94,7 +97,8 @@ impl Auditor {
             log,
             executor,
             identities: Box::new(Cache::new(resolver, gateway)),
-            next_id: Cell::new(u128::from(random_u64()) << 64 | u128::from(random_u64())),
+            next_id: Cell::new([random_u64(), random_u64()]),
+            no_identity: NO_IDENTITY.into(),
             calendar: Calendar::default(),
             lookups: Cell::new(0),
             warnings: LogThrottle::new(WARNING_PAUSE),
@@ -109,11 +113,12 @@ impl Auditor {
 
     /// Records the start of a request.
     pub fn begin(self: &Rc<Self>, request: &AuditedRequest<'_>, is_write: bool) -> Audited {
+        let [upper, lower] = self.next_id.get();
         let mut entry = Entry {
             auditor: Rc::clone(self),
-            id: self.next_id.replace(self.next_id.get().wrapping_add(2)),
+            id: self.next_id.replace([upper, lower.wrapping_add(2)]),
             protocol: request.protocol,
-            began: self.calendar.format(unix_time()),
+            began: unix_time(),
             identity: OnceCell::new(),
             uncached: None,
             request: RefCell::default(),
@@ -154,17 +159,14 @@ impl Auditor {
         Audited(entry)
     }
 
-    fn push(&self, event: &Event<'_>, replaced: Option<Ticket>) {
-        if !self
-            .log
-            .push(self.executor, replaced, |out| event.append_to(out))
-        {
+    fn push(&self, replaced: Option<Ticket>, event: impl FnOnce(&mut Vec<u8>)) {
+        if !self.log.push(self.executor, replaced, event) {
             self.warn_of_drop();
         }
     }
 
-    fn hold(&self, event: &Event<'_>) -> Option<Ticket> {
-        let ticket = self.log.hold(self.executor, |out| event.append_to(out));
+    fn hold(&self, start: Start) -> Option<Ticket> {
+        let ticket = self.log.hold(self.executor, start);
         if ticket.is_none() {
             self.warn_of_drop();
         }
@@ -238,10 +240,11 @@ impl Drop for Audited {
 /// What is known of a request. Dropping it queues the events that are still missing.
 struct Entry {
     auditor: Rc<Auditor>,
-    /// That of the first event. The second has the next one.
-    id: u128,
+    /// The halves of the first event's id. The second has the next one.
+    id: [u64; 2],
     protocol: Protocol,
-    began: Time,
+    /// Since 1970, like the end.
+    began: Duration,
     identity: OnceCell<Rc<Identity>>,
     /// The token, if its identity was not cached.
     uncached: Option<String>,
@@ -254,15 +257,15 @@ struct Entry {
     objects: Cell<Vec<Object>>,
     effect: Cell<Effect>,
     /// The time and status of the response.
-    end: Cell<Option<(Time, u16)>>,
+    end: Cell<Option<(Duration, u16)>>,
 }
 
 /// The field `request`.
 #[derive(Default)]
 struct Described {
-    json: Vec<u8>,
+    json: Arc<[u8]>,
     /// The same with the token left in, while that may turn out to be no secret.
-    unhidden: Option<Vec<u8>>,
+    unhidden: Option<Arc<[u8]>>,
 }
 
 impl Entry {
@@ -276,8 +279,8 @@ impl Entry {
     fn describe(&self, request: &AuditedRequest<'_>) {
         let is_in_doubt = (self.uncached.as_ref()).is_some_and(|it| Uuid::parse(it).is_none());
         self.request.replace(Described {
-            json: request_json(self.id, request, self.secret()),
-            unhidden: is_in_doubt.then(|| request_json(self.id, request, "")),
+            json: request_json(id_of(self.id), request, self.secret()),
+            unhidden: is_in_doubt.then(|| request_json(id_of(self.id), request, "")),
         });
     }
 
@@ -293,8 +296,7 @@ impl Entry {
 
     fn end(&self, status: u16) {
         if self.end.get().is_none() {
-            let time = self.auditor.calendar.format(unix_time());
-            self.end.set(Some((time, status)));
+            self.end.set(Some((unix_time(), status)));
         }
     }
 
@@ -302,25 +304,25 @@ impl Entry {
         if self.is_withheld || self.is_start_recorded.replace(true) {
             return;
         }
-        let request = self.request.borrow();
-        let start = self.start(&request);
-        if self.auditor.log.omits_starts() {
-            self.held_start.set(self.auditor.hold(&start));
+        let start = Start {
+            id: self.id,
+            protocol: self.protocol,
+            time: self.began,
+            auth: Arc::clone(self.auth()),
+            request: Arc::clone(&self.request.borrow().json),
+        };
+        let auditor = &self.auditor;
+        if auditor.log.omits_starts() {
+            self.held_start.set(auditor.hold(start));
         } else {
-            self.auditor.push(&start, None);
+            auditor.push(None, |out| start.append_to(&auditor.calendar, out));
         }
     }
 
-    fn start<'e>(&'e self, request: &'e Described) -> Event<'e> {
+    /// The field `auth`.
+    fn auth(&self) -> &Arc<[u8]> {
         let identity = self.identity.get();
-        Event {
-            id: self.id,
-            protocol: self.protocol,
-            time: &self.began,
-            auth: identity.map_or(NO_IDENTITY, |identity| &identity.json),
-            request: &request.json,
-            end: None,
-        }
+        identity.map_or(&self.auditor.no_identity, |identity| &identity.json)
     }
 
     /// Decides what stands for a token that no lookup has found.
@@ -360,11 +362,13 @@ impl Drop for Entry {
         let objects = objects::json(&objects, self.secret(), status, has_effect);
         let request = self.request.borrow();
         let end = Event {
-            id: self.id.wrapping_add(1),
-            time: &time,
+            id: id_of(self.id).wrapping_add(1),
+            protocol: self.protocol,
+            time: &self.auditor.calendar.format(time),
+            auth: self.auth(),
+            request: &request.json,
             end: Some((&objects, status, effect)),
-            ..self.start(&request)
         };
-        self.auditor.push(&end, self.held_start.get());
+        (self.auditor).push(self.held_start.get(), |out| end.append_to(out));
     }
 }

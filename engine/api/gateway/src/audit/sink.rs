@@ -21,14 +21,17 @@ use curia_budget::{Budget, Charge, Kind};
 use curia_config::{audit::AuditOptions, log_file::LogFile};
 use curia_runtime::{clock::boottime_ns, log_throttle::LogThrottle};
 
-use super::held::{Held, Ticket};
+use super::{
+    event::Calendar,
+    held::{Held, Start, Ticket},
+};
 
 /// Bytes of one executor's events beyond which further ones are dropped until the thread takes them.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// All queues together take at most this fraction of the memory budget.
 const BUDGET_DIVISOR: usize = 16;
 /// Memory that an idle batch keeps for the next events, bytes.
-const BATCH_BYTES_KEPT: usize = 256 << 10;
+const BATCH_BYTES_KEPT: usize = 512 << 10;
 /// How long events gather before they are written.
 const GATHER_TIME: Duration = Duration::from_millis(5);
 /// How long a start event is held at least. It is released after about twice as long at most.
@@ -88,7 +91,8 @@ impl Queue {
     /// As [`Held::age`], into the batch.
     fn age(&mut self) {
         let Self { batch, held } = self;
-        held.age(|line| batch.push(|out| out.extend_from_slice(line)));
+        let calendar = Calendar::default();
+        held.age(|start| batch.push(|out| start.append_to(&calendar, out)));
     }
 }
 
@@ -240,11 +244,9 @@ impl AuditLog {
         pushed.is_some()
     }
 
-    /// Holds the line that `event` appends, or drops it. It is queued after [`HOLD_TIME`], unless it is replaced.
-    pub(super) fn hold(&self, executor: u16, event: impl FnOnce(&mut Vec<u8>)) -> Option<Ticket> {
-        let mut line = Vec::new();
-        event(&mut line);
-        self.add(executor, |queue| queue.held.insert(line))
+    /// Holds an event, or drops it. It is queued after [`HOLD_TIME`], unless it is replaced.
+    pub(super) fn hold(&self, executor: u16, start: Start) -> Option<Ticket> {
+        self.add(executor, |queue| queue.held.insert(start))
     }
 
     /// Lets `add` put one event into the executor's queue, unless that is full.
@@ -406,6 +408,13 @@ mod tests {
         (log, writer)
     }
 
+    fn held(request: &[u8]) -> Start {
+        Start {
+            request: request.into(),
+            ..Start::default()
+        }
+    }
+
     fn wait_for_totals(log: &AuditLog, totals: [u64; 2]) {
         let began = Instant::now();
         while log.totals() != totals {
@@ -457,28 +466,28 @@ mod tests {
     fn a_held_event_is_written_without_a_further_call_and_at_the_stop() {
         let dir = tempfile::tempdir().unwrap();
         let (log, writer) = start(dir.path());
-        let ticket = log.hold(0, |out| out.extend_from_slice(b"start\n"));
+        let ticket = log.hold(0, held(b"first"));
         wait_for_totals(&log, [1, 0]);
         assert!(log.push(0, ticket, |out| out.extend_from_slice(b"end\n")));
-        log.hold(1, |out| out.extend_from_slice(b"open\n")).unwrap();
+        log.hold(1, held(b"open")).unwrap();
         drop(writer);
         wait_for_totals(&log, [3, 0]);
         let text = fs::read_to_string(dir.path().join("audit/audit.json")).unwrap();
-        assert!(
-            text.starts_with("start\n") && text.contains("open\n"),
-            "{text}"
-        );
+        for request in ["first", "open"] {
+            let end = format!(r#""request":{request},"stage":"OperationStart""#);
+            assert_eq!(text.matches(&end).count(), 1, "{text}");
+        }
     }
 
     #[test]
     fn an_end_replaces_its_held_start_unless_the_queue_is_full() {
         let (log, _writer) = AuditLog::new(Path::new("unused"), 1);
         let events = || lock(&log.shared.queues[0]).events();
-        let quick = log.hold(0, |out| out.push(b'\n'));
+        let quick = log.hold(0, held(b"quick"));
         assert!(log.push(0, quick, |out| out.push(b'\n')));
         assert_eq!(events(), 1);
-        let long = log.hold(0, |out| out.resize(QUEUE_BYTES_MAX, b'\n'));
-        assert!(log.hold(0, |out| out.push(b'\n')).is_none());
+        let long = log.hold(0, held(&vec![0; QUEUE_BYTES_MAX]));
+        assert!(log.hold(0, held(b"dropped")).is_none());
         assert!(!log.push(0, long, |out| out.push(b'\n')));
         assert_eq!((events(), log.totals()), (2, [0, 2]));
     }

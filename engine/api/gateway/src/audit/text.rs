@@ -18,7 +18,7 @@ const ABBREVIATED_BYTES: usize = 8;
 /// A key or path as text. Bytes that are not UTF-8 are percent-encoded, and so is what looks like a mark of the log.
 pub fn text_of(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes)
-        && !text.contains('<')
+        && !has_byte(text, |byte| byte == b'<')
     {
         return text.into();
     }
@@ -42,7 +42,7 @@ pub fn abbreviated(id: &str) -> String {
 
 /// Appends a JSON string. `secret` is hidden first, so that the cut at `bytes_max` leaves no part of it.
 pub(super) fn string(out: &mut Vec<u8>, text: &str, secret: &str, bytes_max: usize) {
-    let is_plain = |byte: u8| (byte >= b' ') & (byte != b'"') & (byte != b'\\');
+    let is_escaped = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
     if text.is_empty() {
         out.extend_from_slice(b"\"\"");
     } else if has_secret(text, secret) {
@@ -51,13 +51,24 @@ pub(super) fn string(out: &mut Vec<u8>, text: &str, secret: &str, bytes_max: usi
         let end = (0..=bytes_max).rfind(|at| text.is_char_boundary(*at));
         let cut = [&text[..end.unwrap_or(0)], CUT].concat();
         string(out, &cut, "", usize::MAX);
-    } else if text.bytes().fold(true, |all, byte| all & is_plain(byte)) {
+    } else if !has_byte(text, is_escaped) {
         out.push(b'"');
         out.extend_from_slice(text.as_bytes());
         out.push(b'"');
     } else {
         serde_json::to_writer(out, text).expect("a string into memory");
     }
+}
+
+/// Whether any byte of `text` passes `test`. If that has no branch, 16 bytes are tested at once.
+#[inline]
+pub fn has_byte(text: &str, test: impl Fn(u8) -> bool) -> bool {
+    let bytes = text.as_bytes();
+    let Some(last) = bytes.last_chunk::<16>() else {
+        return bytes.iter().any(|byte| test(*byte));
+    };
+    let has = |chunk: &[u8; 16]| chunk.iter().fold(false, |any, byte| any | test(*byte));
+    bytes.as_chunks::<16>().0.iter().any(has) || has(last)
 }
 
 fn has_secret(text: &str, secret: &str) -> bool {
@@ -76,6 +87,19 @@ mod tests {
     fn a_key_keeps_its_bytes_and_cannot_pass_for_a_mark() {
         assert_eq!(text_of(b"a\xff\xfe<b>"), "a%FF%FE<b>");
         assert_eq!(text_of(b"<hidden><cut>"), "%3Chidden>%3Ccut>");
+    }
+
+    #[test]
+    fn a_quote_is_escaped_at_any_place_of_any_text() {
+        for length in 0..50 {
+            for at in 0..=length {
+                let mut text = "x".repeat(length);
+                text.insert(at, '"');
+                let mut out = Vec::new();
+                string(&mut out, &text, "", TEXT_BYTES_MAX);
+                assert_eq!(serde_json::from_slice::<String>(&out).unwrap(), text);
+            }
+        }
     }
 
     #[test]

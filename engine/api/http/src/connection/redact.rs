@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use curia_gateway::audit::HIDDEN;
+use curia_gateway::audit::{HIDDEN, has_byte};
 use wire::Uuid;
 
 /// Hides the segments that are UUIDs, in a path in which one may be a secret.
@@ -15,7 +15,7 @@ pub(crate) fn without_uuids(path: &str) -> String {
 /// stays, or a caller could blank the rest of a key.
 pub(crate) fn without_token(text: &str) -> Cow<'_, str> {
     const SEPARATORS: [char; 3] = ['?', '&', ';'];
-    if !text.contains(SEPARATORS) {
+    if !has_byte(text, |byte| byte == b'=') {
         return text.into();
     }
     let is_end = |it| it == '/' || SEPARATORS.contains(&it);

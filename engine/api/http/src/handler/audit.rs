@@ -7,7 +7,7 @@ use std::{borrow::Cow, net::SocketAddr};
 
 use curia_gateway::{
     RowStream, Written,
-    audit::{Audited, AuditedRequest, Effect, HIDDEN, Object, abbreviated, text_of},
+    audit::{Audited, AuditedRequest, Effect, HIDDEN, Object, abbreviated, has_byte, text_of},
     route_table::ROUTES,
 };
 use curia_link::{LinkBody, LinkError};
@@ -222,7 +222,7 @@ fn describe<T>(
 ) -> T {
     let query = parts.uri.query().unwrap_or_default();
     // Each pair alone, so that a malformed one does not make the token unknown.
-    let token = query.split('&').find_map(|pair| {
+    let token = query.split_terminator('&').find_map(|pair| {
         let params = Params::parse(Some(pair)).ok()?;
         params.get("token").map(str::to_owned)
     });
@@ -243,6 +243,9 @@ fn describe<T>(
 }
 
 fn decoded(text: &str) -> Cow<'_, str> {
+    if !has_byte(text, |byte| (byte == b'%') | (byte == b'<')) {
+        return text.into();
+    }
     match Cow::from(percent_decode_str(text)) {
         Cow::Borrowed(bytes) => text_of(bytes),
         Cow::Owned(bytes) => text_of(&bytes).into_owned().into(),
