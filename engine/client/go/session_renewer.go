@@ -2,6 +2,7 @@ package curia
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -118,7 +119,7 @@ func (r *renewer) renew() {
 		for _, s := range sessions {
 			s.lease.fail(renewal, err)
 		}
-		r.retryAfter(attempt)
+		r.retryAfter(attempt, err)
 	}
 }
 
@@ -133,13 +134,18 @@ func (r *renewer) finish() bool {
 }
 
 // retryAfter sets the timer after an attempt has failed, unless a later one has it.
-func (r *renewer) retryAfter(attempt int) {
+func (r *renewer) retryAfter(attempt int, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if attempt == r.attempts && !r.isDone {
-		r.isOpen = false
-		r.timer.Reset(min(r.retries.next(), r.patience()))
+	if attempt != r.attempts || r.isDone {
+		return
 	}
+	pause := r.patience() // a denial seldom passes, and each is an audit event
+	if !errors.Is(err, ErrPermission) {
+		pause = min(r.retries.next(), pause)
+	}
+	r.isOpen = false
+	r.timer.Reset(pause)
 }
 
 // patience is how long an agent may answer no renewal. One that is paused or
