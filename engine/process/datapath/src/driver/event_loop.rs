@@ -298,13 +298,17 @@ async fn turns(
     let mut effects = Effects::default();
     let mut backpressure = Backpressure::default();
     let mut stopping = false;
+    let turn_interval_max = quiet_turn_interval(tick);
     event_loop.post(Event::Wake);
     let result = loop {
         // Sessions with a short TTL need a finer timer than the tick.
         let due = core
             .next_deadline_ns()
             .map(|at| at.saturating_sub(boottime_ns()));
-        let more = match due.map(Duration::from_nanos).filter(|due| *due < tick) {
+        let more = match due
+            .map(Duration::from_nanos)
+            .filter(|due| *due < turn_interval_max)
+        {
             None => event_loop.gathered(&mut events).await,
             Some(due) => {
                 let gathered = event_loop.gathered(&mut events);
@@ -373,8 +377,10 @@ fn entry_count(core: &Core) -> u64 {
     last_indexes.fold(0, u64::saturating_add)
 }
 
-/// How often a [quiet](Core::is_quiet) core has a turn, unless its ticks are longer. It is the shortest interval of heartbeats.
-const QUIET_TURN_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a [quiet](Core::is_quiet) core has a turn: at the shortest interval of heartbeats, unless ticks are longer.
+fn quiet_turn_interval(tick: Duration) -> Duration {
+    tick.max(Duration::from_millis(100))
+}
 
 async fn tick_forever(event_loop: Rc<EventLoop>, tick: Duration) {
     let mut interval = tick;
@@ -382,7 +388,7 @@ async fn tick_forever(event_loop: Rc<EventLoop>, tick: Duration) {
         sleep_aligned(interval).await;
         event_loop.post(Event::Wake);
         interval = match event_loop.inspect(Core::is_quiet).await {
-            Some(true) => tick.max(QUIET_TURN_INTERVAL),
+            Some(true) => quiet_turn_interval(tick),
             _ => tick,
         };
     }
