@@ -365,7 +365,7 @@ impl<G: Gateway> Context<G> {
         rated.map_or(Ok(()), |rated| rate_limit::take(self, rated))
     }
 
-    fn check_rules(
+    pub(super) fn check_rules(
         &self,
         connection: &Connection,
         method: &Method,

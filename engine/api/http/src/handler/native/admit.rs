@@ -102,10 +102,14 @@ impl<P> NativeAdmitted<P> {
         self.class = equivalent.class;
         self.is_status = equivalent.is_status();
         // Only blocked endpoints need the path.
-        let path = match context.rules.borrow().block_endpoints.is_empty() {
-            true => String::new(),
-            false => equivalent.path(),
-        };
+        let mut path = String::new();
+        if !context.rules.borrow().block_endpoints.is_empty() {
+            path = equivalent.path();
+            for path in equivalent.further_paths() {
+                let checked = context.check_rules(connection, &equivalent.method, &path);
+                checked.map_err(failure)?;
+            }
+        }
         (context.check_request(connection, &equivalent.method, &path, equivalent.rated))
             .map_err(failure)?;
         // A native transaction may be as long as a command, which is above this limit's default.

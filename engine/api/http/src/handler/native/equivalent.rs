@@ -29,6 +29,8 @@ pub(super) struct Equivalent<'r> {
     route: &'static str,
     /// The rest of the path, not encoded.
     name: &'r [u8],
+    /// The names of the further requests that it stands for.
+    further_names: &'r [String],
     pub(super) rated: Option<Rated>,
     pub(super) class: Class,
 }
@@ -43,6 +45,7 @@ impl<'r> Equivalent<'r> {
             method,
             route,
             name,
+            further_names: &[],
             rated: Some(rated),
             class: Class::NATIVE,
         }
@@ -54,7 +57,16 @@ impl<'r> Equivalent<'r> {
     }
 
     pub(super) fn path(&self) -> String {
-        format!("{}{}", self.route, percent_encode(self.name, ESCAPED))
+        self.path_of(self.name)
+    }
+
+    pub(super) fn further_paths(&self) -> impl Iterator<Item = String> {
+        let names = self.further_names.iter();
+        names.map(|name| self.path_of(name.as_bytes()))
+    }
+
+    fn path_of(&self, name: &[u8]) -> String {
+        format!("{}{}", self.route, percent_encode(name, ESCAPED))
     }
 
     pub(super) fn is_status(&self) -> bool {
@@ -96,7 +108,12 @@ impl<'r> Equivalent<'r> {
         let renewal = |id| Self::new(Method::PUT, "/v1/session/renew/", id).essential();
         let request = match command {
             LogCommand::Record(RecordOp::Session(request)) => request,
-            LogCommand::Record(RecordOp::Renewals(_)) => return Ok(renewal(b"")),
+            LogCommand::Record(RecordOp::Renewals(renewals)) => {
+                return Ok(Self {
+                    further_names: &renewals.ids,
+                    ..renewal(b"")
+                });
+            }
             _ => return Err(not_served()),
         };
         let id = request.session.id.as_bytes();
