@@ -3,8 +3,6 @@
 //! An HTTP handler on any executor sends a parsed request and receives the reply as JSON. [`answer`] decides
 //! the effect of a request from the registrations and the time alone.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use curia_config::acl::Secret;
 use curia_syntax::filter::{Filter, Selectable, Shape, shapes};
@@ -148,13 +146,8 @@ pub enum AgentReply {
         /// `X-Consul-ContentHash`; empty for none.
         hash: String,
     },
-    /// Services or checks.
-    Listing {
-        /// Those that pass the filter, as compact JSON.
-        json: Bytes,
-        /// The names of the others' services; the empty name for a check of the node.
-        left_out: Vec<String>,
-    },
+    /// The services or checks that pass the filter, as compact JSON.
+    Listing(Bytes),
     /// The filter of a listing is invalid, for this cause.
     InvalidFilter(String),
     /// Name of a check's service, empty for a check of the node; `None` if there is no such check.
@@ -219,18 +212,13 @@ pub fn answer(
     use AgentRequest as Ask;
     let done = match request {
         Ask::Services { filter } => {
-            let rows = local.services().iter().map(|(id, service)| {
-                (
-                    id,
-                    &*service.definition.name,
-                    ServiceRow::new(service, datacenter),
-                )
-            });
+            let services = local.services().iter();
+            let rows = services.map(|(id, service)| (id, ServiceRow::new(service, datacenter)));
             return listing(rows, &filter, &shapes::SERVICE);
         }
         Ask::Checks { filter } => {
-            let rows = (local.checks().iter())
-                .map(|(id, check)| (id, &*check.service_name, CheckRow::new(check, local.node())));
+            let checks = local.checks().iter();
+            let rows = checks.map(|(id, check)| (id, CheckRow::new(check, local.node())));
             return listing(rows, &filter, &shapes::CHECK);
         }
         Ask::Counts => return counts(local),
@@ -288,9 +276,9 @@ pub fn answer(
     }
 }
 
-/// The rows that pass a filter. Each comes with its id and the name of its service.
+/// The rows that pass a filter. Each comes with its id.
 fn listing<'a>(
-    rows: impl Iterator<Item = (&'a String, &'a str, impl Selectable + Serialize)>,
+    rows: impl Iterator<Item = (&'a String, impl Selectable + Serialize)>,
     filter: &str,
     shape: &Shape,
 ) -> AgentReply {
@@ -298,20 +286,10 @@ fn listing<'a>(
         Ok(filter) => filter,
         Err(error) => return AgentReply::InvalidFilter(error.to_string()),
     };
-    let mut left_out = BTreeSet::new();
-    let passing = rows.filter_map(|(id, service, row)| {
-        if filter.selects(&row) {
-            return Some((id, row));
-        }
-        left_out.insert(service);
-        None
-    });
+    let passing = rows.filter(|(_, row)| filter.selects(row));
     let mut json = Vec::new();
     (serde_json::Serializer::new(&mut json).collect_map(passing)).expect("plain data into memory");
-    AgentReply::Listing {
-        json: json.into(),
-        left_out: left_out.into_iter().map(str::to_owned).collect(),
-    }
+    AgentReply::Listing(json.into())
 }
 
 fn counts(local: &Local) -> AgentReply {

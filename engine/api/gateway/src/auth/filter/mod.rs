@@ -254,12 +254,6 @@ impl AclFilter {
         }
     }
 
-    /// Whether it hides a row of one of `services` on `node`. The empty name stands for a check of the node.
-    pub fn hides_any(self, principal: &Principal, node: &str, services: &[String]) -> bool {
-        let mut rule = Rule::new(self, principal);
-        (services.iter()).any(|service| !rule.shows(&Names::of(node, service)))
-    }
-
     /// Whether a document of this shape cannot be streamed.
     fn is_of_one_piece(self) -> bool {
         matches!(self, Self::OwnService | Self::Executed | Self::Results)

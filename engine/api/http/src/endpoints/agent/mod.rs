@@ -10,6 +10,7 @@ mod metrics;
 mod monitor;
 mod statsd;
 
+use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_config::acl::Secret;
 use curia_gateway::Gateway;
@@ -22,7 +23,7 @@ use curia_registry::{
     tokens::{TOKEN_BYTES_MAX, TokenKind},
 };
 use curia_syntax::{
-    filter::{Filter, shapes},
+    filter::{Filter, Shape, shapes},
     go_compat::quote,
 };
 use http::{HeaderName, HeaderValue, Method, StatusCode};
@@ -92,8 +93,22 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome
         }
         ("check", verb) => update_check(call, verb, id).await,
         ("health", _) => health(call, &id).await,
-        ("services", _) => listing(call, |filter| AgentRequest::Services { filter }).await,
-        ("checks", _) => listing(call, |filter| AgentRequest::Checks { filter }).await,
+        ("services", _) => {
+            listing(
+                call,
+                |filter| AgentRequest::Services { filter },
+                &shapes::SERVICE,
+            )
+            .await
+        }
+        ("checks", _) => {
+            listing(
+                call,
+                |filter| AgentRequest::Checks { filter },
+                &shapes::CHECK,
+            )
+            .await
+        }
         ("token", _) => set_token(call, argument).await,
         ("join", _) => membership::join(call, argument).await,
         ("leave", _) => membership::leave(call).await,
@@ -201,7 +216,7 @@ fn replied<G: Gateway>(call: &Call<'_, G>, reply: AgentReply) -> Outcome<G> {
             "failed to persist tokens: {why}; the token was not changed"
         ))),
         AgentReply::InvalidFilter(why) => Err(HttpError::internal(why)),
-        AgentReply::Events { .. } | AgentReply::Listing { .. } | AgentReply::Owner(_) => Err(
+        AgentReply::Events { .. } | AgentReply::Listing(_) | AgentReply::Owner(_) => Err(
             HttpError::internal("internal error: the answer to another request"),
         ),
         AgentReply::Gone => Err(HttpError::internal("the agent does not answer")),
@@ -449,24 +464,41 @@ async fn events<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 async fn listing<G: Gateway>(
     mut call: Call<'_, G>,
     request: fn(String) -> AgentRequest,
+    shape: &Shape,
 ) -> Outcome<G> {
-    let filter = call.params.get("filter").unwrap_or_default().to_owned();
+    let text = call.params.get("filter").unwrap_or_default().to_owned();
+    let filter =
+        Filter::parse(&text, shape).map_err(|error| HttpError::internal(error.to_string()))?;
     call.acquire(false)?;
-    let (json, left_out) = match call.context.gateway.agent(request(filter)).await {
-        AgentReply::Listing { json, left_out } => (json, left_out),
+    let principal = call.principal().await?;
+    // For other callers ACLs apply first, or the time that the filter takes would tell the fields of hidden rows.
+    let sees_all =
+        principal.may_read_all(Resource::Node) && principal.may_read_all(Resource::Service);
+    let request = request(if sees_all { text } else { String::new() });
+    let json = match call.context.gateway.agent(request).await {
+        AgentReply::Listing(json) => json,
         reply => return replied(&call, reply),
     };
     let seen = call.acl_filtered(false, json.into(), None).await?;
-    let json = seen.whole().await?;
-    let principal = call.principal().await?;
-    // The header must not depend on `?filter=`, which could otherwise probe hidden rows.
-    if let auth::Permission::Filter(acl_filter) = call.need
-        && principal.reports_filtering()
-        && acl_filter.hides_any(&principal, &call.context.info.node_name, &left_out)
-    {
-        call.acl_filtered.set(Some(true));
+    let mut json = seen.whole().await?;
+    if !sees_all && !filter.is_empty() {
+        json = filtered(&json, &filter);
     }
     Ok(Reply::json(Content::Whole(call.styled(json))))
+}
+
+/// The members of a JSON object that match `filter`.
+fn filtered(json: &[u8], filter: &Filter) -> Bytes {
+    let rows: std::collections::BTreeMap<String, Box<serde_json::value::RawValue>> =
+        serde_json::from_slice(json).expect("it was just written");
+    let passes = |row: &serde_json::value::RawValue| {
+        serde_json::from_str(row.get()).is_ok_and(|row| filter.matches(&row))
+    };
+    let rows: std::collections::BTreeMap<_, _> =
+        rows.into_iter().filter(|(_, row)| passes(row)).collect();
+    serde_json::to_vec(&rows)
+        .expect("plain data into memory")
+        .into()
 }
 
 /// Whether the client wants plain text instead of JSON. The header has precedence, as in Consul.
