@@ -162,7 +162,10 @@ impl Compiler {
 
     /// Drops the layers that no authorizer has.
     pub fn sweep(&mut self) {
-        for (_, merged) in (self.merged).extract_if(.., |_, merged| !merged.layer.is_shared()) {
+        for (_, merged) in self
+            .merged
+            .extract_if(.., |_, merged| !merged.layer.is_shared())
+        {
             self.memory_bytes -= merged.memory_bytes();
         }
         for (source, layer) in self.layers.extract_if(.., |_, layer| !layer.is_shared()) {

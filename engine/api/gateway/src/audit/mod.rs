@@ -369,6 +369,7 @@ impl Drop for Entry {
             request: &request.json,
             end: Some((&objects, status, effect)),
         };
-        (self.auditor).push(self.held_start.get(), |out| end.append_to(out));
+        let start = self.held_start.get();
+        self.auditor.push(start, |out| end.append_to(out));
     }
 }

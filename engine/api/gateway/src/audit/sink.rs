@@ -348,7 +348,8 @@ fn keep_writing(shared: &Shared, mut options: AuditOptions) {
             let lost = rest.iter().filter(|it| **it == b'\n').count() as u64;
             shared.taken.store(0, Ordering::Relaxed);
             shared.dropped.fetch_add(lost, Ordering::Relaxed);
-            (shared.written).fetch_add(taken.events - lost, Ordering::Relaxed);
+            let written_events = taken.events - lost;
+            shared.written.fetch_add(written_events, Ordering::Relaxed);
             taken.clear();
         }
         if ages {
