@@ -8,5 +8,6 @@ pub mod go_compat;
 pub mod go_regex;
 pub mod hcl;
 pub mod hints;
+pub mod json;
 pub mod suggest;
 pub mod times;

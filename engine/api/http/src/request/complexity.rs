@@ -5,6 +5,7 @@
 
 use curia_acl::Resource;
 use curia_gateway::auth::Principal;
+use curia_syntax::json::string_len;
 use http::StatusCode;
 use wire::WireError;
 
@@ -67,7 +68,7 @@ impl Complexity {
                 }
                 b'n' if starts_value => found.containers += 1,
                 b'"' => {
-                    length = string_bytes(rest);
+                    length = string_len(rest);
                     found.has_raw_value |= previous == b'{' && is_raw_value_key(&rest[..length]);
                 }
                 _ => {}
@@ -112,19 +113,6 @@ impl Complexity {
         );
         Err(HttpError::new(StatusCode::FORBIDDEN, text))
     }
-}
-
-/// The length of the string at the start of `json`, with its quotes.
-fn string_bytes(json: &[u8]) -> usize {
-    let mut at = 1;
-    while at < json.len() {
-        match json[at] {
-            b'"' => return at + 1,
-            b'\\' => at += 2,
-            _ => at += 1,
-        }
-    }
-    json.len()
 }
 
 fn is_raw_value_key(string: &[u8]) -> bool {

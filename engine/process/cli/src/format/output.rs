@@ -5,6 +5,7 @@
 use std::{borrow::Cow, fmt::Display, io, io::Write};
 
 use clap::Args;
+use curia_syntax::json::string_len;
 use rustix::{
     fs::{FileType, Mode, fchmod, fstat},
     process::geteuid,
@@ -157,7 +158,7 @@ fn tokens(mut json: &str) -> impl Iterator<Item = &str> {
         json = json.trim_ascii_start();
         let bytes = json.as_bytes();
         let end = match *bytes.first()? {
-            b'"' => string_end(bytes),
+            b'"' => string_len(bytes),
             byte if is_mark(byte) => 1,
             _ => {
                 let ends =
@@ -169,19 +170,6 @@ fn tokens(mut json: &str) -> impl Iterator<Item = &str> {
         json = rest;
         Some(token)
     })
-}
-
-/// The length of the string that `json` starts with, quotes included.
-fn string_end(json: &[u8]) -> usize {
-    let mut at = 1;
-    while at < json.len() {
-        match json[at] {
-            b'"' => return at + 1,
-            b'\\' => at += 2,
-            _ => at += 1,
-        }
-    }
-    json.len()
 }
 
 /// Writes the tokens of a document with line breaks and indentation.
