@@ -114,7 +114,8 @@ impl ProfiledServer {
 
     /// The instructions of one call of `send`, which gets the sample's number and waits for the replies.
     ///
-    /// Timers add instructions to some samples, and a regression to all. So the result is the lower quartile.
+    /// A buffer that grows, or another thread, adds instructions to some samples, and a regression to all. So the result is the
+    /// lower quartile.
     pub fn count(
         &mut self,
         mut send: impl FnMut(usize) -> Result<(), String>,
@@ -139,7 +140,7 @@ impl ProfiledServer {
         Ok(instructions as f64)
     }
 
-    /// Waits until all threads sleep, so that the profile is complete and each request has to wake the server.
+    /// Waits until all threads sleep, so that the profile is complete.
     fn wait_until_idle(&mut self) -> Result<(), String> {
         let threads = PathBuf::from(format!("/proc/{}/task", self.child.id()));
         let is_idle = || {
