@@ -37,7 +37,7 @@ mod unreadable;
 pub use aligned::AlignedBuf;
 pub use background::{BackgroundDone, BackgroundLane, LANE_OPS_MAX, spawn_thread};
 pub use dir::Dir;
-use format_pace::{FormatPace, PIECE_BYTES_MAX};
+use format_pace::{FormatPace, PIECE_BYTES_MAX, Pieces};
 pub use log_ring::{Fallbacks, LogRing, RingError, RingOptions};
 pub use perform::{perform, publish};
 pub use readiness::{Interest, Readiness};
@@ -175,9 +175,10 @@ fn format_file(
     pace: &FormatPace,
 ) -> io::Result<()> {
     let mut piece = AlignedBuf::used(PIECE_BYTES_MAX.min(bytes as usize));
+    let mut pieces = Pieces::new(pace);
     let mut offset = 0;
     while offset < bytes {
-        let length = pace.next_piece(offset).min((bytes - offset) as usize);
+        let length = pieces.next_at(offset).min((bytes - offset) as usize);
         let first = offset / sector::SECTOR_BYTES as u64;
         sector::format_blank(&mut piece[..length], key, first);
         disk.write_at(name, offset, &piece[..length])?;
