@@ -11,7 +11,7 @@ use curia_datapath::{
 use curia_membership::{Greeting, NewerCluster, floor, operator::Operation};
 use curia_runtime::{
     dial::{DIAL_TIMEOUT, DialError, frame, next_frame},
-    timer::{self, sleep},
+    timer::{self, sleep_aligned},
 };
 use futures_lite::{AsyncWriteExt, StreamExt};
 use wire::{FLAG_OPERATION, Frame, FrameKind, PeerSet, Reply, ReplyBody, Role};
@@ -232,7 +232,7 @@ pub async fn find_members(
     let own_address = config.server_advertise.to_string();
     let mut searches = 0;
     loop {
-        sleep(SEARCH_PAUSE).await;
+        sleep_aligned(SEARCH_PAUSE).await;
         let has_leader = has_leader();
         if !(greeter.directory).with(|it| it.needs_search(&own_address, has_leader)) {
             searches = 0;

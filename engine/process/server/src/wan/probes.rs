@@ -41,7 +41,7 @@ pub(crate) const PROBE_ROUTE: &str = "wan/probe";
 /// A server with more members than this probes each of them less often.
 const PROBES_PER_INTERVAL_MAX: u32 = 20;
 /// How often to check which probes are due.
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_millis(200);
 /// How often a join asks whether the other server lists this one.
 const LISTED_POLL: Duration = Duration::from_millis(50);
 
