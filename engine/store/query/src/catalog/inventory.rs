@@ -34,7 +34,7 @@ pub(super) const EXCERPT_BYTES_MAX: usize = 200;
 /// A query for the inventory, which only servers send. The result of the first two is a list of [`InventoryRow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InventoryQuery {
-    /// Each node is followed by a row `Instance` for each of its services. The result is cached.
+    /// Each node is followed by a row `Instance` for each of its services.
     Brief,
     /// Each node is followed by its rows `Service`, and then by its rows `Check`.
     Full,

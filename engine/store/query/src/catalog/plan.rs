@@ -111,7 +111,7 @@ impl Plan {
     /// A change costs its chunk. So rows that are not sent as they are have small chunks.
     pub(super) fn chunk_bytes_max(&self) -> usize {
         CHUNK_BYTES_MAX.min(match self.inventory {
-            Some(InventoryQuery::Brief) => INVENTORY_CHUNK_BYTES_MAX,
+            Some(InventoryQuery::Brief | InventoryQuery::Full) => INVENTORY_CHUNK_BYTES_MAX,
             None if self.is_endpoints => ENDPOINTS_CHUNK_BYTES_MAX,
             _ => usize::MAX,
         })

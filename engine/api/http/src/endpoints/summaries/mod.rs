@@ -8,12 +8,12 @@
 mod kept;
 mod nodes;
 mod services;
+mod slices;
 
 use curia_acl::{Access, Resource};
 use curia_gateway::{
     AnswerBody, Gateway,
     auth::{Derived, Principal},
-    json_elements::Elements,
     json_stream::JsonStream,
 };
 use curia_query::{
@@ -22,6 +22,7 @@ use curia_query::{
 };
 use kept::KeptSummaries;
 use serde_json::value::RawValue;
+use slices::Slices;
 use wire::{Failure, FailureKind, QueryBody};
 
 use crate::{
@@ -74,7 +75,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         }
         _ => None,
     };
-    let rows = Elements::of(inventory);
+    let rows = Slices::of(inventory).await;
     let (text, is_filtered) = match (kept, rest) {
         (Some(services), _) => (services.into(), visible.has_hidden_other),
         (None, "services") => services::summarize(rows, visible, is_brief).await?,

@@ -4,11 +4,11 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use curia_gateway::{Gateway, json_elements::Elements, json_stream::JsonStream};
+use curia_gateway::{Gateway, json_stream::JsonStream};
 use curia_query::catalog::{Health, Totals};
 use futures_lite::stream;
 
-use super::{Row, Visible};
+use super::{Row, Slices, Visible};
 use crate::{error::HttpError, handler::call::Call};
 
 /// What is open in the text of the last node.
@@ -88,7 +88,7 @@ impl Writer {
 /// The list, and whether a part is hidden. That is told before a long list is read, and then means that one may be.
 pub(super) async fn summarize<G: Gateway>(
     call: &Call<'_, G>,
-    rows: Elements,
+    rows: Slices,
     visible: Visible,
     is_brief: bool,
 ) -> Result<(JsonStream, bool), HttpError> {

@@ -3,13 +3,13 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use bytes::Bytes;
-use curia_gateway::{json_elements::Elements, json_stream::JsonStream};
+use curia_gateway::json_stream::JsonStream;
 use curia_query::catalog::{ServiceSummary, SummaryNode};
 use curia_runtime::pacing::wait_for_slice;
 use futures_lite::stream;
 use wire::Failure;
 
-use super::{Row, Visible, malformed};
+use super::{Row, Slices, Visible, malformed};
 
 /// Text that is written between two yields, bytes; its last summary may go beyond.
 const PIECE_BYTES: usize = 64 * 1024;
@@ -52,7 +52,7 @@ impl Counter {
 
 /// The list, and whether an instance was hidden. A brief one has no `Nodes`.
 pub(super) async fn summarize(
-    mut rows: Elements,
+    mut rows: Slices,
     mut visible: Visible,
     is_brief: bool,
 ) -> Result<(JsonStream, bool), Failure> {

@@ -35,7 +35,7 @@ use reader::Found;
 pub(crate) use reader::Reader;
 use rendering::{Rendering, Slot};
 
-use super::{InventoryQuery, plan::Plan};
+use super::plan::Plan;
 use crate::{
     Document, PreparedQueryRead, RecordQuery, ShardQuery, TooLong, list::Made, prepared,
     wan::WanQuery,
@@ -219,7 +219,7 @@ impl CatalogCache {
             ShardQuery::Wan(WanQuery::Execute(asked)) => {
                 Ok(prepared::outcome(tables, asked.0, &asked.1))
             }
-            ShardQuery::Inventory(query) if query != InventoryQuery::Full => Ok(query.plan()),
+            ShardQuery::Inventory(query) => Ok(query.plan()),
             ShardQuery::Endpoints(query) => Ok(query.plan()),
             other => return other.begin(tables),
         };

@@ -21,7 +21,10 @@ use crate::{
         properties::{command, questions},
         service, with_check, with_service,
     },
-    catalog::{About, EndpointsQuery, InventoryRow, address_filter, inventory::EXCERPT_BYTES_MAX},
+    catalog::{
+        About, EndpointsQuery, InventoryQuery, InventoryRow, address_filter,
+        inventory::EXCERPT_BYTES_MAX,
+    },
     prepared::{Definition, Execution},
     shared::{Listing, Row, Selection},
     work,
@@ -200,7 +203,11 @@ proptest! {
 /// The queries with cached results that only servers send.
 fn internal_queries() -> Vec<Bytes> {
     let summaries = [true, false].map(|is_brief| InventoryQuery::ServiceSummaries { is_brief });
-    let inventories = [InventoryQuery::Brief, InventoryQuery::NodeSummaries];
+    let inventories = [
+        InventoryQuery::Brief,
+        InventoryQuery::Full,
+        InventoryQuery::NodeSummaries,
+    ];
     let service = || "web".to_owned();
     let endpoints = [true, false].map(|connect| {
         EndpointsQuery {
@@ -290,7 +297,6 @@ fn no_step_of_any_query_grows_with_the_catalog() {
     let all: Vec<_> = questions
         .map(|it| it.encode())
         .chain([execution(0, 0)])
-        .chain([InventoryQuery::Full.encode()])
         .chain(internal_queries())
         .collect();
     for output_bytes in 1..3 {
@@ -586,6 +592,16 @@ fn a_change_of_one_instance_counts_one_block_of_its_service() {
         });
         assert!((1..whole / 10).contains(&update), "{update} of {whole}");
     }
+}
+
+#[test]
+fn a_change_renders_only_its_node_of_the_full_inventory() {
+    let mut cached = Cached::web(200, 0);
+    let encoded = InventoryQuery::Full.encode();
+    let whole = work_of(|| read_encoded(&cached, &encoded));
+    cached.register(instance(50, "web", 1));
+    let update = work_of(|| read_encoded(&cached, &encoded));
+    assert!((1..whole / 4).contains(&update), "{update} of {whole}");
 }
 
 /// Filters a cached result with a selection.
