@@ -1,6 +1,6 @@
 //! Filters and sorts the rows of a catalog result.
 
-use std::{cell::RefCell, ops::Range};
+use std::{borrow::Cow, cell::RefCell, ops::Range};
 
 use curia_fsm::catalog::nodes;
 use curia_state::locality;
@@ -166,9 +166,19 @@ pub(crate) fn matches_tags<'a>(
         return true;
     }
     work::visited((wanted.len() + service.tags.len()) / 8);
-    let mut tags: Vec<String> = service.tags.iter().map(|tag| tag.to_lowercase()).collect();
+    let mut tags = Vec::from_iter(service.tags.iter().map(|tag| lowercase(tag)));
     tags.sort_unstable();
-    wanted.all(|(tag, has)| tags.binary_search(&tag.to_lowercase()).is_ok() == has)
+    wanted.all(|(tag, has)| tags.binary_search(&lowercase(tag)).is_ok() == has)
+}
+
+/// Most tags are in lower case already, and need no copy.
+fn lowercase(tag: &str) -> Cow<'_, str> {
+    let is_lower = |byte: u8| byte.is_ascii() && !byte.is_ascii_uppercase();
+    if tag.bytes().all(is_lower) {
+        tag.into()
+    } else {
+        tag.to_lowercase().into()
+    }
 }
 
 /// A node that the distance of others is taken from: Consul's round trip times.
