@@ -275,6 +275,36 @@ fn checks_are_run_and_the_catalog_shows_what_they_find() {
 }
 
 #[test]
+fn a_query_by_hash_ends_when_its_own_service_changes_or_goes() {
+    let group = Group::formed(1, &QUICK);
+    let server = &group[0];
+    let register = |name: &str, port: u16| {
+        let service = json!({"Name": name, "Port": port});
+        server.put_ok("/v1/agent/service/register", service.to_string());
+    };
+    let next_version = |name: &str| {
+        let path = format!("/v1/agent/service/{name}");
+        let service = server.get_ok(&path).json();
+        let hash = service["ContentHash"].as_str().unwrap();
+        server.get_any(&format!("{path}?hash={hash}&wait=10m"))
+    };
+    register("web", 80);
+    register("db", 80);
+    std::thread::scope(|scope| {
+        let web = scope.spawn(|| next_version("web"));
+        let db = scope.spawn(|| next_version("db"));
+        wait_for("both wait", || {
+            let waits = server.metric("curia.http.requests_waiting");
+            check(waits == 2.0, || waits.to_string())
+        });
+        register("web", 81);
+        assert_eq!(web.join().unwrap().json()["Port"], 81);
+        server.put_ok("/v1/agent/service/deregister/db", b"");
+        assert_eq!(db.join().unwrap().status, 404);
+    });
+}
+
+#[test]
 fn user_events_reach_all_servers_and_their_blocking_queries() {
     let group = Group::formed(3, &["-set=performance.raft_multiplier=1", "-executors=2"]);
     let received = |at: usize, path: &str| group[at].document(path);

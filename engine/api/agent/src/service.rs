@@ -92,7 +92,8 @@ pub struct Agent {
     synced_version: Cell<u64>,
     synced: Notifier,
     seen_generations: Cell<u64>,
-    change_waiters: Notifier,
+    /// The blocking queries of each registered service, by its id.
+    service_waiters: RefCell<BTreeMap<String, Rc<Notifier>>>,
     events: RefCell<Events>,
     event_received: Notifier,
     broadcast_event: BroadcastEvent,
@@ -169,7 +170,7 @@ impl Agent {
             synced_version: Cell::new(u64::MAX),
             synced: Notifier::default(),
             seen_generations: Cell::new(0),
-            change_waiters: Notifier::default(),
+            service_waiters: RefCell::default(),
             events: RefCell::default(),
             event_received: Notifier::default(),
             broadcast_event,
@@ -395,7 +396,11 @@ impl Agent {
         self.timers.notify();
         if self.seen_version.replace(version) != version {
             self.changed.notify();
-            self.change_waiters.notify_all();
+        }
+        for id in self.with_local(Local::take_changed_services) {
+            if let Some(waiters) = self.service_waiters.borrow_mut().remove(&id) {
+                waiters.notify_all();
+            }
         }
         // TTL updates are frequent, and start no task.
         let generations = self.local.borrow().generations();
@@ -447,13 +452,18 @@ impl Agent {
                 };
                 match self.answer(ask) {
                     AgentReply::Document { hash: now, .. } if now == hash => {
-                        self.change_waiters.next().await;
+                        self.waiters_of(id).next().await;
                     }
                     _ => return,
                 }
             }
         };
         timer::timeout(Duration::from_millis(wait_ms.into()), differs).await;
+    }
+
+    fn waiters_of(&self, service_id: &str) -> Rc<Notifier> {
+        let mut waiters = self.service_waiters.borrow_mut();
+        Rc::clone(waiters.entry(service_id.to_owned()).or_default())
     }
 
     /// Expires TTL checks.

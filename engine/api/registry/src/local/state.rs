@@ -107,6 +107,8 @@ pub struct Local {
     unsynced: BTreeSet<Item>,
     /// See [`Local::take_status_changes`].
     status_changes: BTreeSet<String>,
+    /// See [`Local::take_changed_services`].
+    changed_services: BTreeSet<String>,
     /// See [`Local::keep_orphans`].
     pub(super) orphans_stay: bool,
     outputs: OutputOptions,
@@ -475,6 +477,11 @@ impl Local {
         ids.into_iter().filter_map(|id| self.checks.get(&id))
     }
 
+    /// The ids of the services that were registered, changed or deregistered since the last call.
+    pub fn take_changed_services(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.changed_services)
+    }
+
     /// The catalog has this check's output now.
     pub fn output_synced(&mut self, id: &str, output: &str) {
         if let Some(check) = self.checks.get_mut(id)
@@ -500,6 +507,7 @@ impl Local {
                     self.unsynced.insert(Item::Check(check_id.clone()));
                 }
             }
+            self.changed_services.insert(id.to_owned());
             self.dirty.insert(Place::Service(id.to_owned()));
         }
     }
@@ -641,7 +649,10 @@ impl Local {
 
     pub(super) fn touch(&mut self, place: Place) {
         match &place {
-            Place::Service(id) => self.moved(Item::Service(id.clone())),
+            Place::Service(id) => {
+                self.changed_services.insert(id.clone());
+                self.moved(Item::Service(id.clone()));
+            }
             Place::Check(id) => self.moved(Item::Check(id.clone())),
             Place::Status(_) => {}
         }

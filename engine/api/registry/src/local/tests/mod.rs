@@ -832,3 +832,18 @@ fn a_reload_writes_only_the_files_of_what_has_changed() {
         (vec![Place::Status("service:web".into())], Some(36_000))
     );
 }
+
+#[test]
+fn only_services_that_differ_count_as_changed() {
+    let mut local = Local::new("n1");
+    let mut changed_by = |services| {
+        assert_eq!(local.configure(0, services, vec![]), []);
+        Vec::from_iter(local.take_changed_services())
+    };
+    let db = || service("db", 1, &[60]);
+    let web = |port, ttl_s| service("web", port, &[ttl_s]);
+    assert_eq!(changed_by(vec![db(), web(1, 60)]), ["db", "web"]);
+    assert_eq!(changed_by(vec![db(), web(1, 30)]), [""; 0]);
+    assert_eq!(changed_by(vec![db(), web(2, 30)]), ["web"]);
+    assert_eq!(changed_by(vec![web(2, 30)]), ["db"]);
+}
