@@ -25,6 +25,7 @@ use curia_registry::{
     tokens::{TokenKind, Tokens},
 };
 use curia_runtime::{
+    clock::boottime_ns,
     notify::{Notifier, Signal},
     pacing::{self, Work},
     security::Security,
@@ -57,6 +58,9 @@ const REAP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The first run of a check comes within this, spread over it.
 const FIRST_RUN_WITHIN_NS: u64 = 1_000_000_000;
+
+/// Runs of checks begin at multiples of this, so that one wake-up serves several. A wake-up costs more than most runs.
+const RUN_SLOT: Duration = Duration::from_millis(100);
 
 /// A status that stays the same is written again at most this often: its file only says for how
 /// long a TTL check still lives.
@@ -104,7 +108,7 @@ pub type BroadcastEvent = Box<dyn Fn(&UserEvent)>;
 
 /// The clock of TTLs, ms.
 pub(crate) fn now_ms() -> u64 {
-    curia_runtime::clock::boottime_ns() / 1_000_000
+    boottime_ns() / 1_000_000
 }
 
 fn unix_ms() -> u64 {
@@ -553,7 +557,7 @@ impl Agent {
                 1 => random_below(interval_ns),
                 _ => interval_ns,
             };
-            sleep(Duration::from_nanos(pause_ns)).await;
+            sleep(to_nearest_slot(boottime_ns(), pause_ns)).await;
             runs += 1;
             let permit = self.runs.take().await;
             // After the waits, so that a deregistered check does not run once more.
@@ -586,6 +590,29 @@ impl Agent {
     }
 }
 
+/// The time from `now_ns` to the [`RUN_SLOT`] that is nearest to the end of a pause.
+fn to_nearest_slot(now_ns: u64, pause_ns: u64) -> Duration {
+    let latest_ns = now_ns + pause_ns + RUN_SLOT.as_nanos() as u64 / 2;
+    Duration::from_nanos(timer::aligned_ns(latest_ns, RUN_SLOT).saturating_sub(now_ns))
+}
+
 pub(crate) fn random_below(bound: u64) -> u64 {
     random_u64() % bound.max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_that_end_around_one_slot_begin_together_an_interval_later() {
+        const MS: u64 = 1_000_000;
+        let slot_ns = timer::aligned_ns(boottime_ns() + 3_600_000 * MS, RUN_SLOT);
+        let next_ns = |now_ns| now_ns + to_nearest_slot(now_ns, 1000 * MS).as_nanos() as u64;
+        for ended_ns in [slot_ns - 50 * MS, slot_ns, slot_ns + 49 * MS] {
+            assert_eq!(next_ns(ended_ns), slot_ns + 1000 * MS);
+        }
+        assert_eq!(next_ns(slot_ns + 50 * MS), slot_ns + 1100 * MS);
+        assert_eq!(to_nearest_slot(slot_ns + MS, 0), Duration::ZERO);
+    }
 }
