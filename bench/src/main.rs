@@ -28,7 +28,7 @@ enum Mode {
     Hosts(bench::measure::commands::hosts::Options),
     /// Measure: the lowest commit latency this host allows, with no engine code.
     Floor(bench::measure::commands::floor::Options),
-    /// Measure: curia against etcd, Consul, ZooKeeper or NATS, alternating under the same load.
+    /// Measure: curia against etcd, Consul, ZooKeeper, NATS or Oxia, alternating under the same load.
     Compare(bench::measure::commands::compare::Options),
     /// Measure: health and catalog reads and blocking queries, alternating with Consul.
     Discovery(bench::measure::commands::discovery::Options),

@@ -182,6 +182,8 @@ pub enum Peer {
     Etcd,
     /// The KV store of NATS, 2.10 or later.
     Nats,
+    /// Oxia, with one shard; tried with 0.18.
+    Oxia,
     /// ZooKeeper, 3.6 or later. It needs `java` on the PATH.
     Zookeeper,
 }
@@ -205,6 +207,7 @@ impl PeerBinary {
                 "`apt-get install etcd-server` (then stop its service: `systemctl stop etcd`)",
             ),
             Peer::Nats => ("nats-server", Product::Nats, "install 2.10 or later"),
+            Peer::Oxia => ("oxia", Product::Oxia, "install it"),
             Peer::Zookeeper => (
                 "/usr/share/java/zookeeper.jar",
                 Product::ZooKeeper,

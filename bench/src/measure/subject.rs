@@ -24,8 +24,8 @@ use crate::{
         counters::{Meter, Metrics},
         load::{
             Consistency, Dialect, Frames, Grpc, Http, KvCalls, Ledger, Load, Mux, Op, Outcome,
-            Rung, Sessions, Shape, Until, Unwatched, Watch, nats::Nats, read_back::Reader,
-            zookeeper::ZooKeeper,
+            Rung, Sessions, Shape, Until, Unwatched, Watch, nats::Nats, oxia::Oxia,
+            read_back::Reader, zookeeper::ZooKeeper,
         },
         slice::Slice,
     },
@@ -67,6 +67,11 @@ impl Protocol {
             (Product::Nats(_), _) => {
                 "NATS ran with `sync_interval: always` and one bucket on all servers. The same load \
                  generator drove the bucket's leader over as many connections as curia."
+            }
+            (Product::Oxia(_), _) => {
+                "Oxia had one shard on all data servers, and a coordinator whose costs are included. The \
+                 same load generator drove the shard's leader over as many connections as curia. Each had \
+                 one WriteStream, with batches of all waiting puts and no linger. A get was one Read."
             }
             (Product::ZooKeeper(_), _) => {
                 "ZooKeeper ran with the JVM's defaults. The same load generator sent its leader \
@@ -389,8 +394,12 @@ fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
         (Product::Etcd(_), Protocol::Native) => generator(cluster, Grpc(KvCalls), http)?,
         (Product::Etcd(_), Protocol::Http) => generator(cluster, Http(etcd::GatewayDialect), http)?,
         (Product::Nats(_), Protocol::Native) => generator(cluster, Nats, http)?,
+        (Product::Oxia(_), Protocol::Native) => generator(cluster, Oxia, http)?,
         (Product::ZooKeeper(_), Protocol::Native) => generator(cluster, ZooKeeper, http)?,
-        (product @ (Product::Nats(_) | Product::ZooKeeper(_)), Protocol::Http) => {
+        (
+            product @ (Product::Nats(_) | Product::Oxia(_) | Product::ZooKeeper(_)),
+            Protocol::Http,
+        ) => {
             return Err(Error::Usage(format!(
                 "{} has no HTTP API for keys: pass --peer-protocol native",
                 product.name()
@@ -424,6 +433,10 @@ fn reader(cluster: &Cluster, position: usize, consistency: Consistency) -> Resul
         Product::Etcd(_) => http_reader(true, connect()?, consistency),
         Product::Nats(_) => {
             let mut reader = Reader::open(host, Nats.session(host), CHECK_TIMEOUT)?;
+            Box::new(move |keys| reader.get(keys, consistency))
+        }
+        Product::Oxia(_) => {
+            let mut reader = Reader::open(host, Oxia.session(host), CHECK_TIMEOUT)?;
             Box::new(move |keys| reader.get(keys, consistency))
         }
         Product::ZooKeeper(_) => {

@@ -363,6 +363,15 @@ fn wrong_arguments_name_the_flag() {
         ("scale", &["--seconds", "0"], "--seconds"),
         ("keys", &["--few-keys", "99"], "--few-keys"),
         ("failover", &["--servers", "2"], "--servers"),
+        (
+            "failover",
+            &[
+                "--peer=oxia",
+                "--peer-binary=/bin/true",
+                "--through=followers",
+            ],
+            "--through all",
+        ),
         ("membership", &["--only", "upgrade"], "--before"),
         ("membership", &["--before", "/nonexistent"], "--before"),
         ("membership", &["--rounds", "0"], "--rounds"),

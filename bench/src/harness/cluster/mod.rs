@@ -10,6 +10,7 @@ pub mod curia;
 pub mod etcd;
 pub mod nats;
 pub mod operator;
+pub mod oxia;
 pub mod pki;
 pub mod secured;
 mod server;
@@ -55,6 +56,8 @@ pub enum Product {
     Etcd(PathBuf),
     /// NATS 2.10 or later.
     Nats(PathBuf),
+    /// Oxia; tried with 0.18.
+    Oxia(PathBuf),
     /// ZooKeeper 3.6 or later: its jar file.
     ZooKeeper(PathBuf),
 }
@@ -110,6 +113,7 @@ impl Product {
             Self::Consul(_) => "consul",
             Self::Etcd(_) => "etcd",
             Self::Nats(_) => "nats",
+            Self::Oxia(_) => "oxia",
             Self::ZooKeeper(_) => "zookeeper",
         }
     }
@@ -120,6 +124,7 @@ impl Product {
         | Self::Consul(binary)
         | Self::Etcd(binary)
         | Self::Nats(binary)
+        | Self::Oxia(binary)
         | Self::ZooKeeper(binary)) = self;
         binary
     }
@@ -147,6 +152,7 @@ impl Product {
             Self::Curia(_) | Self::Consul(_) => curia::HTTP_PORT,
             Self::Etcd(_) => etcd::CLIENT_PORT,
             Self::Nats(_) => nats::CLIENT_PORT,
+            Self::Oxia(_) => oxia::CLIENT_PORT,
             Self::ZooKeeper(_) => zookeeper::CLIENT_PORT,
         }
     }
@@ -179,6 +185,10 @@ impl Product {
                 agent.program.truncate(1);
                 agent.flags = nats::configure(node, founders)?;
             }
+            Self::Oxia(_) => {
+                agent.program.truncate(1);
+                agent.flags = oxia::arguments(node);
+            }
             Self::ZooKeeper(jar) => {
                 agent.program = zookeeper::program(jar, zookeeper::SERVER_CLASS);
                 agent.flags = zookeeper::configure(node, founders)?;
@@ -204,6 +214,8 @@ pub struct Cluster {
     product: Product,
     nodes: Vec<Node>,
     servers: Vec<Server>,
+    /// Oxia's further process, which [`Self::wait_ready`] starts.
+    coordinator: Option<Server>,
     /// How many of the first servers formed the cluster; later ones join these.
     founders: usize,
     flags: curia::Flags,
@@ -257,6 +269,7 @@ impl Cluster {
             product,
             nodes: Vec::new(),
             servers: Vec::new(),
+            coordinator: None,
             founders: servers,
             flags: curia::Flags::default(),
             arguments: Vec::new(),
@@ -284,6 +297,7 @@ impl Cluster {
             product,
             nodes: hosts.iter().enumerate().map(node).collect(),
             servers: hosts.iter().map(server).collect(),
+            coordinator: None,
             founders: hosts.len(),
             flags: curia::Flags::default(),
             arguments: Vec::new(),
@@ -356,6 +370,10 @@ impl Cluster {
         let founders = &self.nodes[..self.founders];
         match (&mut self.servers[position], &self.location) {
             (Server::Local(agent), _) => {
+                if !agent.is_running() {
+                    // A new coordinator knows at once that the server is back.
+                    self.coordinator = None;
+                }
                 fs::create_dir_all(&node.data_dir)
                     .context(|| format!("create {}", node.data_dir.display()))?;
                 self.product.prepare(agent, node, founders, &self.flags)?;
@@ -433,11 +451,10 @@ impl Cluster {
         (0..self.nodes.len()).filter(started).collect()
     }
 
-    /// Process ids of the servers that run on this machine.
+    /// Process ids of the servers that run on this machine, and then that of the coordinator.
     pub fn pids(&self) -> Vec<i32> {
-        (0..self.servers.len())
-            .filter_map(|position| self.pid(position))
-            .collect()
+        let all = self.servers.iter().chain(&self.coordinator);
+        all.filter_map(|server| server.local()?.pid()).collect()
     }
 
     /// HTTP addresses of all places.
@@ -478,6 +495,7 @@ impl Cluster {
             Product::Curia(_) | Product::Consul(_) => curia::status(self, position, PROBE_MAX),
             Product::Etcd(_) => etcd::status(node, &self.nodes, PROBE_MAX),
             Product::Nats(_) => nats::status(node, &self.nodes, PROBE_MAX),
+            Product::Oxia(_) => oxia::status(node, &self.nodes, PROBE_MAX),
             Product::ZooKeeper(_) => zookeeper::status(node, &self.nodes, PROBE_MAX),
         }
     }
@@ -495,7 +513,10 @@ impl Cluster {
     /// and returns its position.
     pub fn wait_ready(&mut self) -> Result<usize> {
         let ready = poll(READY_MAX, || match self.check_alive() {
-            Ok(()) => self.agreed_leader().map(Ok),
+            Ok(()) => {
+                self.start_coordinator()?;
+                self.agreed_leader().map(Ok)
+            }
             Err(ended) => Ok(Err(ended)),
         });
         ready.map_err(|why| self.failure(&format!("not ready after {READY_MAX:?}: {why}")))?
@@ -521,13 +542,15 @@ impl Cluster {
 
     /// `Err` with its log if a server that should run has ended.
     pub fn check_alive(&mut self) -> Result<()> {
-        self.servers.iter_mut().try_for_each(Server::check_alive)
+        let mut all = self.servers.iter_mut().chain(&mut self.coordinator);
+        all.try_for_each(Server::check_alive)
     }
 
     /// An error with the last lines that each server wrote.
     pub fn failure(&self, what: &str) -> Error {
         let (product, servers) = (self.product.name(), self.nodes.len());
-        let logs = Vec::from_iter(self.servers.iter().map(|server| server.log_tail(8))).join("\n");
+        let all = self.servers.iter().chain(&self.coordinator);
+        let logs = Vec::from_iter(all.map(|server| server.log_tail(8))).join("\n");
         Error::Server(format!("{product} with {servers} servers: {what}\n{logs}"))
     }
 }

@@ -55,6 +55,10 @@ const PROMISE: Duration = Duration::from_millis(120);
 /// The last byte of the client agent's address, beyond those of the servers.
 const AGENT_HOST: u8 = 250;
 
+const ABOUT_OXIA: &str = "The load generator tried the data servers in turn until one took its writes. \
+    The coordinator never failed with the leader. It was restarted between the kills, so that no backoff \
+    from one kill delayed the next election.";
+
 /// Where the writes are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -221,6 +225,11 @@ pub fn run(options: &Options) -> Result<()> {
                 "--through agent measures curia only: pass --through followers".into(),
             ));
         }
+        (Through::Followers, Product::Oxia(_)) => {
+            return Err(Error::Usage(
+                "Oxia's followers forward no writes: pass --through all".into(),
+            ));
+        }
         _ => options.protocol,
     };
     let mut network = options.silent.then(Place::enter);
@@ -325,8 +334,14 @@ pub fn run(options: &Options) -> Result<()> {
     if !after_promise.is_empty() {
         report.table(after_promise_table(&Percentiles::of(&after_promise)));
     }
+    let product = subject.cluster().product();
     if is_curia {
         report.setting("flags", options.server.flags.to_string());
+    } else {
+        report.setting(product.name(), product.version());
+    }
+    if matches!(product, Product::Oxia(_)) {
+        report.note(ABOUT_OXIA);
     }
     report.histogram(
         format!("failover-{}-n{}", protocol.name(), options.servers),

@@ -1,4 +1,4 @@
-//! The load generator's client for etcd's native protocol, gRPC.
+//! The load generator's client for gRPC, the native protocol of etcd and Oxia.
 //!
 //! It implements as much of gRPC over HTTP/2 as unary calls and one stream for each connection need; a client library
 //! would bring an async runtime and take CPU from the servers. Requests use indexed headers, so the
@@ -62,6 +62,10 @@ pub trait Calls: Clone {
     fn is_streaming(&self) -> bool {
         false
     }
+    /// The name and value of further headers of each call.
+    fn metadata(&self) -> &'static [(&'static str, &'static str)] {
+        &[]
+    }
 }
 
 /// `KV.Put` and `KV.Range` of one key.
@@ -108,6 +112,8 @@ impl<C: Calls> Sessions for Grpc<C> {
             indexed_path: None,
             next_stream: 1,
             streams: HashMap::new(),
+            lasting_stream: None,
+            last_message: Vec::new(),
             window: FIRST_WINDOW,
             stream_window: FIRST_WINDOW,
             backlog: VecDeque::new(),
@@ -136,6 +142,10 @@ pub struct GrpcSession<C> {
     indexed_path: Option<&'static [u8]>,
     next_stream: u32,
     streams: HashMap<u32, Stream>,
+    /// The stream that stays open for many messages.
+    lasting_stream: Option<u32>,
+    /// With its prefix.
+    last_message: Vec<u8>,
     /// Bytes of DATA that the server still accepts on this connection.
     window: i64,
     /// The same for a new stream.
@@ -169,11 +179,36 @@ impl<C: Calls> GrpcSession<C> {
     }
 
     fn request(&mut self, slot: u32, path: &'static [u8], message: &[u8], out: &mut BytesMut) {
-        let is_streaming = self.calls.is_streaming();
-        let stream = match self.streams.keys().next() {
-            Some(open) if is_streaming => *open,
+        if self.calls.is_streaming() {
+            return self.send_on_stream(slot, path, message, out);
+        }
+        let stream = self.open(slot, path, out);
+        self.send(END_STREAM, stream, message, out);
+    }
+
+    /// Sends a message on the lasting stream, and opens that if necessary. Each message from the server on it, and its
+    /// end, is an answer to the slot that has opened it.
+    pub(super) fn send_on_stream(
+        &mut self,
+        slot: u32,
+        path: &'static [u8],
+        message: &[u8],
+        out: &mut BytesMut,
+    ) {
+        let stream = match self.lasting_stream {
+            Some(stream) if self.streams.contains_key(&stream) => stream,
             _ => self.open(slot, path, out),
         };
+        self.lasting_stream = Some(stream);
+        self.send(0, stream, message, out);
+    }
+
+    /// The message of the last answer; empty if that had none.
+    pub(super) fn last_message(&self) -> &[u8] {
+        self.last_message.get(5..).unwrap_or_default()
+    }
+
+    fn send(&mut self, flags: u8, stream: u32, message: &[u8], out: &mut BytesMut) {
         let mut body = BytesMut::with_capacity(message.len() + 5);
         body.put_u8(0);
         body.put_u32(message.len() as u32);
@@ -183,12 +218,7 @@ impl<C: Calls> GrpcSession<C> {
             let part = body.split_to(FRAME_BYTES_MAX);
             self.data(0, stream, &part, out);
         }
-        self.data(
-            if is_streaming { 0 } else { END_STREAM },
-            stream,
-            &body,
-            out,
-        );
+        self.data(flags, stream, &body, out);
     }
 
     /// HPACK (RFC 7541): the first request fills the dynamic table, later ones refer to it.
@@ -213,6 +243,11 @@ impl<C: Calls> GrpcSession<C> {
                 }
                 out.put_slice(&[0x80 | 64, 0x80 | 63, 0x80 | 62]);
             }
+        }
+        for (name, value) in self.calls.metadata() {
+            out.put_u8(0); // a new name, not indexed
+            string(name.as_bytes(), out);
+            string(value.as_bytes(), out);
         }
     }
 
@@ -250,12 +285,13 @@ impl<C: Calls> GrpcSession<C> {
         }
     }
 
-    /// The next whole message of a streaming call.
+    /// The next whole message of the lasting stream.
     fn next_message(&mut self, op: Op) -> Option<Event> {
-        let stream = self.streams.values_mut().next()?;
+        let stream = self.streams.get_mut(&self.lasting_stream?)?;
         let length = u32::from_be_bytes(*stream.message.get(1..)?.first_chunk()?) as usize;
         let verdict = self.calls.classify(op, stream.message.get(5..5 + length)?);
-        stream.message.drain(..5 + length);
+        self.last_message.clear();
+        self.last_message.extend(stream.message.drain(..5 + length));
         let slot = stream.slot;
         Some(Event::Answer { slot, verdict })
     }
@@ -288,6 +324,7 @@ impl<C: Calls> GrpcSession<C> {
             Some(message) => self.calls.classify(op, message),
             None => Verdict::Failed("gRPC error".into()),
         };
+        self.last_message = stream.message;
         Some(Event::Answer {
             slot: stream.slot,
             verdict,
@@ -397,9 +434,7 @@ impl<C: Calls> Session for GrpcSession<C> {
 
     fn next(&mut self, op: Op, out: &mut BytesMut) -> Result<Option<Event>, String> {
         loop {
-            if self.calls.is_streaming()
-                && let Some(event) = self.next_message(op)
-            {
+            if let Some(event) = self.next_message(op) {
                 return Ok(Some(event));
             }
             let Some((kind, flags, stream, payload)) = self.next_frame()? else {
@@ -434,7 +469,7 @@ fn string(text: &[u8], out: &mut BytesMut) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     fn session() -> GrpcSession<KvCalls> {
@@ -450,15 +485,20 @@ mod tests {
         session.received(bytes.len());
     }
 
-    fn answer(stream: u32, message: Option<&[u8]>) -> BytesMut {
+    /// A server's frames with these short messages, and with the trailers if the stream `ends`.
+    pub(crate) fn response(stream: u32, messages: &[&[u8]], ends: bool) -> BytesMut {
         let mut out = BytesMut::new();
-        if let Some(message) = message {
+        if !messages.is_empty() {
             frame(HEADERS, END_HEADERS, stream, b"\x88", &mut out);
+        }
+        for message in messages {
             let mut body = vec![0, 0, 0, 0, message.len() as u8];
             body.extend_from_slice(message);
             frame(DATA, 0, stream, &body, &mut out);
         }
-        frame(HEADERS, END_HEADERS | END_STREAM, stream, b"\x88", &mut out);
+        if ends {
+            frame(HEADERS, END_HEADERS | END_STREAM, stream, b"\x88", &mut out);
+        }
         out
     }
 
@@ -479,8 +519,8 @@ mod tests {
         let mut stream = BytesMut::new();
         frame(SETTINGS, 0, 0, &[], &mut stream);
         frame(PING, 0, 0, b"12345678", &mut stream);
-        stream.extend_from_slice(&answer(3, Some(b"\x0a\x02\x08\x01")));
-        stream.extend_from_slice(&answer(1, None));
+        stream.extend_from_slice(&response(3, &[b"\x0a\x02\x08\x01"], true));
+        stream.extend_from_slice(&response(1, &[], true));
         for cut in 0..=stream.len() {
             let (mut session, mut out) = (session(), BytesMut::new());
             session.put(10, b"k", b"v", &mut out);

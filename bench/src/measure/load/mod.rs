@@ -3,6 +3,7 @@
 mod grpc;
 mod ledger;
 pub mod nats;
+pub mod oxia;
 mod prober;
 pub mod protobuf;
 pub mod read_back;

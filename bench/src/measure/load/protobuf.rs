@@ -1,4 +1,4 @@
-//! The two wire types of Protocol Buffers that etcd's messages use: varints and length-delimited fields.
+//! The two wire types of Protocol Buffers that the peers' messages need: varints and length-delimited fields.
 
 use bytes::{BufMut, BytesMut};
 

@@ -83,6 +83,11 @@ impl<S: Keeps> Reader<S> {
         Ok(self.session.value())
     }
 
+    /// The session, which may know more about the last answer.
+    pub fn session(&self) -> &S {
+        &self.session
+    }
+
     fn event(&mut self, op: Op) -> Result<Event> {
         let address = self.address;
         loop {

@@ -86,7 +86,7 @@ impl Stored {
             return format!("{}, {shards}", self.name(&format!("{product} {protocol}")));
         }
         let protocol = match (product, protocol) {
-            ("etcd", "native") => "gRPC",
+            ("etcd" | "oxia", "native") => "gRPC",
             (_, "http") => "HTTP",
             (_, protocol) => protocol,
         };

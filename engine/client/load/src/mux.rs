@@ -249,6 +249,10 @@ impl<P: Sessions> Mux<P> {
         }
         self.free.truncate(kept);
         for i in 0..self.connections.len() {
+            let Connection { session, out, .. } = &mut self.connections[i];
+            if let Some(session) = session {
+                session.end_batch(out);
+            }
             if self.connections[i].has_output()
                 && let Err(e) = self.connections[i].flush()
             {

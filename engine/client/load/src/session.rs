@@ -74,6 +74,8 @@ pub trait Session {
     fn create(&mut self, slot: u32, key: &[u8], value: &[u8], out: &mut BytesMut) {
         self.put(slot, key, value, out);
     }
+    /// Appends the puts that the session has held back for a batch. No further request is waiting.
+    fn end_batch(&mut self, _out: &mut BytesMut) {}
     /// Appends a whole request that reads `key`.
     fn get(&mut self, slot: u32, key: &[u8], consistency: Consistency, out: &mut BytesMut);
     /// Where to receive the next bytes; never empty.

@@ -112,7 +112,7 @@ pub fn run(options: &Options) -> Result<()> {
     let peer = options.peer_binary.product(options.peer)?;
     let peer_protocol = options.peer_protocol.unwrap_or(match options.peer {
         Peer::Consul => Protocol::Http,
-        Peer::Etcd | Peer::Nats | Peer::Zookeeper => Protocol::Native,
+        Peer::Etcd | Peer::Nats | Peer::Oxia | Peer::Zookeeper => Protocol::Native,
     });
     let site = options.common.site()?;
     let mut report = options.common.report("compare", &site);
