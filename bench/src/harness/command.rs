@@ -157,7 +157,8 @@ impl CuriaBinary {
 /// The flags of the curia servers that are measured.
 #[derive(Args, Debug, Clone)]
 pub struct CuriaFlags {
-    /// Flags for each curia server, separated by spaces; `default` passes none, as users run it.
+    /// Flags for each curia server, separated by spaces; `default` passes none, as users run it, but a cluster key in
+    /// compare and failover.
     #[arg(long, default_value = Flags::ONE_EXECUTOR, allow_hyphen_values = true)]
     pub flags: Flags,
 }

@@ -11,6 +11,7 @@ use std::{
 
 use bytes::BytesMut;
 use clap::ValueEnum;
+use curia_load::{Address, benchmark::Agent};
 use serde::Serialize;
 
 use crate::{
@@ -380,6 +381,17 @@ impl Place<'_> {
 fn new_load(cluster: &Cluster, protocol: Protocol) -> Result<Box<dyn Load>> {
     let http = cluster.http_addresses();
     Ok(match (cluster.product(), protocol) {
+        // The server port then admits only certificates, and applications upgrade an HTTP connection.
+        (Product::Curia(_), Protocol::Native) if cluster.cluster_key().is_some() => {
+            let agent = Agent {
+                address: Address::Tcp(http[0]),
+                tls: None,
+                base_path: String::new(),
+                query: String::new(),
+                headers: "Host: localhost\r\n".into(),
+            };
+            generator(cluster, agent.into_sessions(), http)?
+        }
         (Product::Curia(_), Protocol::Native) => {
             generator(cluster, Frames, cluster.server_addresses())?
         }

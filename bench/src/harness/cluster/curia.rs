@@ -4,6 +4,7 @@
 
 use std::{fmt, net::SocketAddr, str::FromStr, time::Duration};
 
+use curia_harness::flags::CLUSTER_KEY;
 pub use curia_harness::{HTTP_PORT, SERVER_PORT};
 pub use curia_load::http::KvDialect;
 use serde_json::Value;
@@ -21,6 +22,20 @@ pub struct Flags(pub Vec<String>);
 impl Flags {
     /// The default, as text.
     pub const ONE_EXECUTOR: &str = "-executors=1";
+
+    /// These flags, or a cluster key in the place of none. Outside loopback, servers need one by default.
+    #[must_use]
+    pub fn or_cluster_key(&self) -> Self {
+        if self.0.is_empty() {
+            return Self(vec![CLUSTER_KEY.into()]);
+        }
+        self.clone()
+    }
+
+    /// The flag that gives a cluster key.
+    pub fn cluster_key(&self) -> Option<&String> {
+        self.0.iter().find(|flag| flag.starts_with("-encrypt="))
+    }
 }
 
 impl Default for Flags {
@@ -128,6 +143,17 @@ mod tests {
         assert_eq!(parsed(Flags::ONE_EXECUTOR), Ok(Flags::default().0));
         assert_eq!(parsed("-a=1  -b 2").unwrap(), ["-a=1", "-b", "2"]);
         assert!(parsed("executors=1").is_err() && parsed("").is_err());
+    }
+
+    #[test]
+    fn only_the_default_flags_get_a_cluster_key() {
+        let completed = |text: &str| text.parse::<Flags>().unwrap().or_cluster_key();
+        assert_eq!(completed("default").cluster_key().unwrap(), CLUSTER_KEY);
+        assert_eq!(completed("-a=1").cluster_key(), None);
+        assert_eq!(
+            completed("-a=1 -encrypt=k").cluster_key().unwrap(),
+            "-encrypt=k"
+        );
     }
 
     #[test]

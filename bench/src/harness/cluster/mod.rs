@@ -316,6 +316,25 @@ impl Cluster {
         }
     }
 
+    /// The flag that gives curia's servers a cluster key.
+    pub fn cluster_key(&self) -> Option<&String> {
+        let is_curia = matches!(self.product, Product::Curia(_));
+        self.flags.cluster_key().filter(|_| is_curia)
+    }
+
+    /// A note for reports on which connections of a cluster on this machine had TLS.
+    pub fn remark_on_tls(&self) -> String {
+        match (&self.product, self.cluster_key()) {
+            (Product::Curia(_), Some(_)) => {
+                "curia had a cluster key, and so mutual TLS between its servers. The load went to its HTTP \
+                 port without TLS."
+                    .into()
+            }
+            (Product::Curia(_), None) => "curia ran without TLS, unless its flags configure it.".into(),
+            (peer, _) => format!("{} ran without TLS, which is its default.", peer.name()),
+        }
+    }
+
     fn add_place(&mut self, ip: Ipv4Addr) {
         let Location::Local(scratch) = &self.location else {
             panic!("only a local cluster grows");

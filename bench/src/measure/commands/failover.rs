@@ -245,7 +245,7 @@ pub fn run(options: &Options) -> Result<()> {
     let shape = options.shape.shape();
     let mut subject = Subject::start_with(
         product,
-        &options.server.flags,
+        &options.server.flags.or_cluster_key(),
         protocol,
         options.servers,
         shape,
@@ -334,6 +334,7 @@ pub fn run(options: &Options) -> Result<()> {
     if !after_promise.is_empty() {
         report.table(after_promise_table(&Percentiles::of(&after_promise)));
     }
+    report.note(subject.cluster().remark_on_tls());
     let product = subject.cluster().product();
     if is_curia {
         report.setting("flags", options.server.flags.to_string());
@@ -362,7 +363,8 @@ fn after_promise_table(times: &Percentiles) -> Table {
 fn start_agent(subject: &mut Subject, [a, b, c]: [u8; 3], home: &Scratch) -> Result<ClientAgent> {
     let (cluster, ip) = (subject.cluster(), Ipv4Addr::new(a, b, c, AGENT_HOST));
     let (binary, nodes) = (cluster.product().binary(), cluster.nodes());
-    let agent = ClientAgent::start(binary, "client", ip, &nodes[0], home.path(), &[])?;
+    let key = Vec::from_iter(cluster.cluster_key().cloned());
+    let agent = ClientAgent::start(binary, "client", ip, &nodes[0], home.path(), &key)?;
     let addresses = vec![agent.node.at(HTTP_PORT); nodes.len()];
     subject.set_load(Box::new(Mux::new(Http(KvDialect), addresses)?))?;
     Ok(agent)

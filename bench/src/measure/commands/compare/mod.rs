@@ -2,7 +2,7 @@
 //!
 //! Both clusters run at the same time and receive load in alternating slices. Host performance drifts,
 //! so only ratios of neighbouring slices are meaningful. While one cluster is measured, the other only
-//! sends heartbeats.
+//! sends heartbeats. With default flags curia has a cluster key, as its users have; the peers have no TLS.
 
 mod flushes;
 
@@ -169,7 +169,7 @@ pub fn run(options: &Options) -> Result<()> {
         progress.say(format!("{servers} servers each: start"));
         let place = site.place();
         let beside = place.beside(1);
-        let flags = &options.server.flags;
+        let flags = &options.server.flags.or_cluster_key();
         let mut ours = Subject::start_with(
             curia.clone(),
             flags,
@@ -183,6 +183,10 @@ pub fn run(options: &Options) -> Result<()> {
             progress.say(format!("{servers} servers: fill {}", subject.label()));
             subject.aim_at_leader()?;
             subject.fill(&mut progress)?;
+            let remark = subject.cluster().remark_on_tls();
+            if !notes.contains(&remark) {
+                notes.push(remark);
+            }
         }
         notes.push(flushes::verify(&mut ours, &mut theirs, servers)?);
         for &in_flight in &options.ladder.in_flight {

@@ -54,6 +54,11 @@ impl Agent {
         })
     }
 
+    /// The native protocol without lanes, for a generator with several agents that take the same upgrade request.
+    pub fn into_sessions(self) -> impl Sessions {
+        Upgrade::new(&Arc::new(self), &Hello::default())
+    }
+
     fn mux<P: Sessions>(&self, protocol: P) -> Result<Mux<P>> {
         let mux = Mux::at(protocol, vec![self.address.clone()])?;
         let mux = mux.with_exact_timer().with_one_greeting();
