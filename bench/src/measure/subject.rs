@@ -71,8 +71,8 @@ impl Protocol {
             }
             (Product::Oxia(_), _) => {
                 "Oxia had one shard on all data servers, and a coordinator whose costs are included. The \
-                 same load generator drove the shard's leader over as many connections as curia. Each had \
-                 one WriteStream, with batches of all waiting puts and no linger. A get was one Read."
+                 same load generator drove the shard's leader over one WriteStream, as Oxia's Go client \
+                 does, with batches of all waiting puts and no linger. A get was one Read."
             }
             (Product::ZooKeeper(_), _) => {
                 "ZooKeeper ran with the JVM's defaults. The same load generator sent its leader \

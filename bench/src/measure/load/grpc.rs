@@ -203,6 +203,20 @@ impl<C: Calls> GrpcSession<C> {
         self.send(0, stream, message, out);
     }
 
+    /// Sends the only request of a call with many responses, which become answers to `slot`. A server begins such a
+    /// call only at the end of the requests.
+    pub(super) fn subscribe(
+        &mut self,
+        slot: u32,
+        path: &'static [u8],
+        message: &[u8],
+        out: &mut BytesMut,
+    ) {
+        let stream = self.open(slot, path, out);
+        self.lasting_stream = Some(stream);
+        self.send(END_STREAM, stream, message, out);
+    }
+
     /// The message of the last answer; empty if that had none.
     pub(super) fn last_message(&self) -> &[u8] {
         self.last_message.get(5..).unwrap_or_default()

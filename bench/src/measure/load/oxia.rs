@@ -9,7 +9,7 @@ use std::{collections::VecDeque, mem, net::SocketAddr};
 use bytes::BytesMut;
 
 use super::{
-    Calls, Consistency, Event, Frames, Grpc, Op, Session, Sessions, Verdict,
+    Calls, Consistency, Event, Grpc, Op, Session, Sessions, Verdict,
     grpc::GrpcSession,
     protobuf::{field, fields, number, put_bytes, put_number},
     read_back::{Keeps, NO_SUCH_KEY},
@@ -43,8 +43,9 @@ impl Sessions for Oxia {
         }
     }
 
-    fn connections(&self, in_flight: usize) -> usize {
-        Frames.connections(in_flight)
+    /// As in the Go client. More connections make the batches smaller.
+    fn connections(&self, _: usize) -> usize {
+        1
     }
 }
 
@@ -111,7 +112,7 @@ pub struct OxiaSession {
 impl OxiaSession {
     /// Asks for the shards of the default namespace. The connection serves nothing else afterwards.
     pub fn request_assignments(&mut self, out: &mut BytesMut) {
-        self.grpc.send_on_stream(0, ASSIGNMENTS_PATH, &[], out);
+        self.grpc.subscribe(0, ASSIGNMENTS_PATH, &[], out);
     }
 
     /// The first shard's leader, once [`Self::request_assignments`] has been answered.
@@ -260,7 +261,10 @@ mod tests {
     #[test]
     fn the_assignments_name_the_leader() {
         let mut session = session();
-        session.request_assignments(&mut BytesMut::new());
+        let mut out = BytesMut::new();
+        session.request_assignments(&mut out);
+        let ends_the_stream = b"\0\0\x05\0\x01\0\0\0\x01\0\0\0\0\0";
+        assert!(out.ends_with(ends_the_stream));
         assert_eq!(session.leader(), None);
         let assignments = b"\x0a\x1a\x0a\x07default\x12\x0f\x0a\x0d\x12\x0b127.0.0.2:1";
         events_of(&mut session, Op::Put, &response(1, &[assignments], false));
