@@ -372,6 +372,11 @@ fn wrong_arguments_name_the_flag() {
             ],
             "--through all",
         ),
+        (
+            "failover",
+            &["--peer=oxia", "--peer-binary=/bin/true", "--silent"],
+            "without --silent",
+        ),
         ("membership", &["--only", "upgrade"], "--before"),
         ("membership", &["--before", "/nonexistent"], "--before"),
         ("membership", &["--rounds", "0"], "--rounds"),

@@ -225,9 +225,11 @@ pub fn run(options: &Options) -> Result<()> {
                 "--through agent measures curia only: pass --through followers".into(),
             ));
         }
-        (Through::Followers, Product::Oxia(_)) => {
+        (through, Product::Oxia(_)) if through == Through::Followers || options.silent => {
             return Err(Error::Usage(
-                "Oxia's followers forward no writes: pass --through all".into(),
+                "Oxia's followers forward no writes, and the load would wait for a silent leader: pass \
+                 --through all, without --silent"
+                    .into(),
             ));
         }
         _ => options.protocol,
