@@ -25,7 +25,7 @@ use curia_fsm::{
     records::RecordOp,
     replication::{self, Kind, Object, Replication, Source, losses, plan},
 };
-use curia_query::wan::{ReplicationState, WanQuery};
+use curia_query::wan::{Changes, Digests, ReplicationState, Selection, WanQuery};
 use curia_shard::{ReadBody, Reply, Request};
 use curia_state::{
     Tables,
@@ -155,16 +155,16 @@ impl Port {
         matches!(self.reply.take()?, Reply::Written { ok: true, .. }).then_some(())
     }
 
-    /// The primary's index, the secondary's objects of a kind and the primary's.
-    async fn compare(&self, kind: Kind, wait: Wait) -> Option<(Index, Vec<Object>, Vec<Object>)> {
+    /// The secondary's objects of a kind and the primary's.
+    async fn compare(&self, kind: Kind) -> Option<(Vec<Object>, Vec<Object>)> {
         let query = || WanQuery::Objects(kind);
-        let (index, primary) = self.read(PRIMARY, query(), wait).await?;
+        let (_, primary) = self.read(PRIMARY, query(), Wait::default()).await?;
         let (_, local) = self.read(SECONDARY, query(), Wait::default()).await?;
-        Some((index, local, primary))
+        Some((local, primary))
     }
 
-    /// The source that the secondary follows, after it has stored it if necessary.
-    async fn follow(&self) -> Option<Source> {
+    /// The source that the secondary follows, after it has stored it if necessary, and the secondary's last restore.
+    async fn follow(&self) -> Option<(Source, String)> {
         let state = self.state(SECONDARY).await?;
         let source = Source {
             datacenter: "dc1".to_owned(),
@@ -173,11 +173,11 @@ impl Port {
             restore: self.state(PRIMARY).await?.last_restore,
         };
         if state.source.as_ref() == Some(&source) {
-            return Some(source);
+            return Some((source, state.last_restore));
         }
         let ((kinds, index), mut lost) = (state.inspection(&source, true), Vec::new());
         for kind in kinds {
-            let (_, local, primary) = self.compare(kind, Wait::default()).await?;
+            let (local, primary) = self.compare(kind).await?;
             lost.extend(losses(&local, &primary).iter().map(|it| it.object.id().id));
         }
         if !lost.is_empty() {
@@ -187,20 +187,30 @@ impl Port {
         }
         let stored = source.clone();
         self.write(&Replication::Follow { source, index }).await?;
-        Some(stored)
+        Some((stored, state.last_restore))
     }
 
-    /// Copies each kind that has objects, until a request fails.
+    /// Copies each kind that has objects, until a request fails or either datacenter is restored.
     async fn rounds(&self) -> Option<()> {
-        let mut kinds = [Kind::Token, Kind::ConfigEntry].map(|kind| (kind, Wait::default()));
+        let mut kinds = [Kind::Token, Kind::ConfigEntry]
+            .map(|kind| (kind, Wait::default(), Digests::default()));
+        let followed = self.follow().await?;
         loop {
-            let source = self.follow().await?;
-            for (kind, wait) in &mut kinds {
-                let (index, local, primary) = self.compare(*kind, *wait).await?;
-                for command in plan(&source, &local, &primary) {
+            for (kind, wait, copied) in &mut kinds {
+                let query = WanQuery::Selected(*kind, Selection::Since(copied.clone()));
+                let (index, changes): (_, Changes) = self.read(PRIMARY, query, *wait).await?;
+                let changed = Selection::In(copied.differing(&changes.digests));
+                let query = WanQuery::Selected(*kind, changed);
+                let (_, local): (_, Vec<Object>) =
+                    self.read(SECONDARY, query, Wait::default()).await?;
+                for command in plan(&followed.0, &local, &changes.objects) {
                     self.write(&command).await?;
                 }
                 *wait = Wait { index, ms: WAIT_MS };
+                *copied = changes.digests;
+            }
+            if self.follow().await? != followed {
+                return None;
             }
         }
     }

@@ -356,6 +356,17 @@ fn config_entries_follow_the_primary_after_a_restore_in_either_datacenter() {
 }
 
 #[test]
+fn config_entries_follow_a_primary_that_holds_level_9() {
+    let hold = r#"-hcl=node_meta { "curia-hold-feature-level" = "9" }"#;
+    let dc1 = Group::formed(1, &["-datacenter=dc1", hold]);
+    let dc2 = secondary_of(&dc1);
+    until(200, "true", || write_entry(&dc1[0], "", "http"));
+    until(200, "http", || get(&dc2[0], WEB, ""));
+    until(200, "", || delete(&dc1[0], WEB, ""));
+    until(404, "", || get(&dc2[0], WEB, ""));
+}
+
+#[test]
 fn deletions_are_replicated_when_the_objects_exceed_document_bytes_max() {
     const ENTRY_BYTES: usize = 400 * 1024;
     let dc1 = Group::formed(1, &["-datacenter=dc1"]);

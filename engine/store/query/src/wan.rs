@@ -2,6 +2,8 @@
 //!
 //! Only servers send them.
 
+mod objects;
+
 use bytes::Bytes;
 use curia_fsm::{
     records::packed,
@@ -10,14 +12,16 @@ use curia_fsm::{
 };
 use curia_state::{
     Tables,
-    schema::{AclPolicies, AclRoles, AclTokens, ConfigEntries, InSchema},
+    index::Arg,
+    schema::{ACL_TOKENS_LOCALITY, AclPolicies, AclRoles, AclTokens, ConfigEntries, InSchema},
     table::TableDef,
 };
+pub use objects::{Buckets, Changes, Digests, Selection};
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
-    Document, QueryFamily, Subject, TooLong, append, json,
+    Document, QueryFamily, Subject, TooLong, json,
     list::{Made, Rows},
     prepared,
     prepared::{Definition, Execution},
@@ -32,6 +36,8 @@ pub enum WanQuery {
     Objects(Kind),
     /// Executes a prepared query of another datacenter; a [`prepared::Outcome`]. It never waits.
     Execute(Box<(Definition, Execution)>),
+    /// Some of the replicated objects of a kind, with their secrets.
+    Selected(Kind, Selection),
 }
 
 /// What decides whether a datacenter may start to replicate.
@@ -78,16 +84,19 @@ impl WanQuery {
 
     pub(crate) fn subject(&self) -> Subject {
         Subject::table(match self {
-            Self::Objects(Kind::Policy) => AclPolicies::ID,
-            Self::Objects(Kind::Role) => AclRoles::ID,
-            Self::Objects(Kind::Token) => AclTokens::ID,
-            Self::Objects(Kind::ConfigEntry) | Self::State | Self::Execute(_) => ConfigEntries::ID,
+            Self::Objects(kind) | Self::Selected(kind, _) => match kind {
+                Kind::Policy => AclPolicies::ID,
+                Kind::Role => AclRoles::ID,
+                Kind::Token => AclTokens::ID,
+                Kind::ConfigEntry => ConfigEntries::ID,
+            },
+            Self::State | Self::Execute(_) => ConfigEntries::ID,
         })
     }
 
     pub(crate) fn index(&self, tables: &Tables) -> Index {
         match self {
-            Self::Objects(kind) => tables.max_index(&[kind.table()]),
+            Self::Objects(kind) | Self::Selected(kind, _) => tables.max_index(&[kind.table()]),
             Self::State | Self::Execute(_) => replication::tables_index(tables),
         }
     }
@@ -96,40 +105,26 @@ impl WanQuery {
     pub fn begin(self, tables: &Tables) -> Result<Document, TooLong> {
         let made = match self {
             Self::State => Made::Whole(json(&state(tables))),
-            Self::Objects(kind) => objects(tables, kind),
+            Self::Objects(kind) => objects::list(tables, kind, Selection::In(Buckets::all())),
+            Self::Selected(kind, selection) => objects::list(tables, kind, selection),
             Self::Execute(asked) => prepared::outcome(tables, asked.0, &asked.1).made(tables),
         };
         made.begin(tables)
     }
 }
 
-fn objects(tables: &Tables, kind: Kind) -> Made {
-    match kind {
-        Kind::Policy => Made::of(Rows::<AclPolicies>::all(tables), |_, row, out| {
-            append(&Object::from(&**row), out);
-        }),
-        Kind::Role => Made::of(Rows::<AclRoles>::all(tables), |_, row, out| {
-            append(&Object::from(&**row), out);
-        }),
-        Kind::Token => Made::of(Rows::<AclTokens>::all(tables), |_, row, out| {
-            if !row.local {
-                append(&Object::from(&**row), out);
-            }
-        }),
-        Kind::ConfigEntry => Made::of(Rows::<ConfigEntries>::all(tables), |_, row, out| {
-            append(&Object::from(&**row), out);
-        }),
-    }
-}
-
 fn state(tables: &Tables) -> ReplicationState {
     let is_populated = |kind: &Kind| match kind {
-        Kind::Policy => any::<AclPolicies>(tables, |row| !Object::from(&**row).is_builtin()),
-        Kind::Role => any::<AclRoles>(tables, |_| true),
-        Kind::Token => any::<AclTokens>(tables, |row| {
-            !row.local && !Object::from(&**row).is_builtin()
+        Kind::Policy => any(tables, Rows::<AclPolicies>::all(tables), |row| {
+            !Object::from(&**row).is_builtin()
         }),
-        Kind::ConfigEntry => any::<ConfigEntries>(tables, |_| true),
+        Kind::Role => any(tables, Rows::<AclRoles>::all(tables), |_| true),
+        Kind::Token => {
+            let global =
+                Rows::<AclTokens>::under(tables, &ACL_TOKENS_LOCALITY, &[Arg::Condition(false)]);
+            any(tables, global, |row| !Object::from(&**row).is_builtin())
+        }
+        Kind::ConfigEntry => any(tables, Rows::<ConfigEntries>::all(tables), |_| true),
     };
     ReplicationState {
         source: replication::source(tables),
@@ -139,14 +134,45 @@ fn state(tables: &Tables) -> ReplicationState {
     }
 }
 
-fn any<D: InSchema>(tables: &Tables, is_wanted: fn(&D::Row) -> bool) -> bool {
-    let (mut rows, mut found) = (D::of(tables).view().cursor(), false);
+fn any<D: InSchema>(tables: &Tables, mut rows: Rows<D>, is_wanted: fn(&D::Row) -> bool) -> bool {
+    let mut found = false;
     while !found
-        && rows.scan(|row| {
+        && rows.scan(tables, |row| {
             crate::work::visited(1);
             found = is_wanted(row);
             !found
         })
     {}
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_state::{Store, records::AclToken};
+
+    use super::*;
+    use crate::work;
+
+    #[test]
+    fn the_state_does_not_visit_local_tokens() {
+        let mut store = Store::new();
+        for (numbers, local, populated) in
+            [(0..100, true, vec![]), (100..101, false, vec![Kind::Token])]
+        {
+            let mut txn = store.begin();
+            for number in numbers {
+                let token = AclToken {
+                    accessor_id: format!("10000000-0000-4000-8000-{number:012}"),
+                    secret_id: number.to_string(),
+                    local,
+                    ..AclToken::default()
+                };
+                txn.put_record::<AclTokens, _>(token).unwrap();
+            }
+            txn.commit();
+            let before = work::spent();
+            assert_eq!(state(store.tables()).populated, populated);
+            assert!(work::spent() - before < 10);
+        }
+    }
 }

@@ -95,6 +95,7 @@ features! {
         subject "A TTL on a key, an add, an append or a range in a write";
     Renewals = 10, "Renewals of several sessions in one request",
         subject "A renewal of several sessions";
+    ReplicatedChanges = 10, "Replication that transfers only what has changed";
 }
 
 impl Feature {

@@ -15,7 +15,7 @@ pub use failover::{EXECUTE_ROUTE, RemoteExecution};
 pub use links::is_local_token;
 pub use links::{PING_ROUTE, PROBE_INTERVAL, PROBE_TIMEOUT, Wan, WanControl};
 pub use primary::{
-    LAST_RESTORE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, Pending, RESOLVE_ROUTE, STATUS_ROUTE, parse,
-    read,
+    LAST_RESTORE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, Pending, RESOLVE_ROUTE, STATUS_ROUTE,
+    Version, parse, read,
 };
 pub use state::{ReplicationStatus, WanState};

@@ -7,7 +7,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use curia_fsm::replication::{Id, Kind, Object, Replication, Source, losses};
+use curia_fsm::replication::{Id, Kind, Object, Replication, Source, losses, plan};
 use curia_gateway::{
     AnswerBody, Cluster, ServerRequests,
     auth::{AccessState, ask},
@@ -16,7 +16,7 @@ use curia_gateway::{
 use curia_query::{
     AclQuery,
     acl::{Resolved, View},
-    wan::{ReplicationState, WanQuery},
+    wan::{Changes, Digests, ReplicationState, Selection, WanQuery},
 };
 use curia_runtime::timer;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -29,7 +29,8 @@ use super::{
 };
 use crate::{Broken, LinkRequest};
 
-/// The internal route that returns the primary's index (8 bytes, little-endian) and a JSON list of [`Object`].
+/// The internal route that returns the primary's index (8 bytes, little-endian) and a JSON list of [`Object`], or
+/// [`Changes`].
 pub const OBJECTS_ROUTE: &str = "wan/objects";
 /// The internal route that returns the id of a datacenter's last restore, as a JSON string.
 pub const LAST_RESTORE_ROUTE: &str = "wan/last-restore";
@@ -49,7 +50,27 @@ pub struct ObjectsRequest {
     pub kind: Kind,
     /// The call waits for a change after this index; 0 for no wait.
     pub index: u64,
+    /// Asks for the [`Changes`] since these digests. A primary below that feature's level lists all objects instead.
+    pub digests: Option<Digests>,
 }
+
+/// A state of one kind of objects in the primary. The default is none.
+#[derive(Debug, Default)]
+pub struct Version {
+    /// The primary's index.
+    pub index: u64,
+    digests: Digests,
+}
+
+impl Version {
+    /// The same if some of its objects were not copied, so that the next plan compares all.
+    pub fn incomplete(self) -> Self {
+        let digests = Digests::default();
+        Self { digests, ..self }
+    }
+}
+
+type Losses = Vec<(Id, String, bool)>;
 
 /// The start of replication, before it is decided.
 #[derive(Debug)]
@@ -57,7 +78,7 @@ pub struct Pending {
     /// The source that would be followed.
     pub source: Source,
     /// The objects that would be lost: id, name, and whether the object is replaced and not deleted.
-    pub losses: Vec<(Id, String, bool)>,
+    pub losses: Losses,
     /// Identifies the source and these versions of these objects.
     pub id: String,
     index: u64,
@@ -165,32 +186,34 @@ impl Wan {
             && self.resolve(gateway, secret).await.is_none()
     }
 
-    /// The primary's objects of a kind, once they have changed after `index` or a wait has ended, and then this
-    /// datacenter's. Returns the primary's index and what `compare` makes of the local and the primary's objects.
-    pub async fn compare<G: Cluster, T: Send + 'static>(
+    /// Waits until the primary's objects of a kind have changed after `copied`, which this datacenter has, or a wait
+    /// has ended. Returns their version, and the encoded commands that lead to it.
+    pub async fn plan<G: Cluster>(
         &self,
         gateway: &G,
         source: &Source,
-        (kind, index): (Kind, u64),
-        compare: impl FnOnce(&[Object], &[Object]) -> T + Send + 'static,
-    ) -> Result<(u64, T), Failure> {
-        let (index, primary) = self.fetch(gateway, source, kind, index).await?;
-        let query = WanQuery::Objects(kind);
-        let (_, mut local) = read(gateway, ReadMode::Default, Wait::default(), &query).await?;
-        // `whole` alone limits the size, which would stop revocations in a datacenter with many tokens.
-        local.gather(usize::MAX).await?;
-        let local = local.whole().await?;
-        let compared = self.worker.run(move || {
-            let (local, primary): (Vec<Object>, Vec<Object>) = (parse(&local)?, parse(&primary)?);
-            Ok((index, compare(&local, &primary)))
+        kind: Kind,
+        copied: Version,
+    ) -> Result<(Version, Vec<Bytes>), Failure> {
+        let fetched = self.fetch(gateway, source, kind, Some(&copied));
+        let (index, primary) = fetched.await?;
+        let parsed = self.worker.run(move || parse_changes(&primary));
+        let Changes { digests, objects } = parsed.await.map_err(internal)??;
+        let changed = Selection::In(copied.digests.differing(&digests));
+        let local = local_objects(gateway, &WanQuery::Selected(kind, changed)).await?;
+        let source = source.clone();
+        let planned = self.worker.run(move || {
+            let commands = plan(&source, &parse::<Vec<Object>>(&local)?, &objects);
+            let commands = commands.iter().map(Replication::encode).collect();
+            Ok((Version { index, digests }, commands))
         });
-        compared.await.map_err(internal)?
+        planned.await.map_err(internal)?
     }
 
     /// Whether the primary datacenter has this object.
     pub async fn primary_has<G: Cluster>(&self, gateway: &G, id: Id) -> Result<bool, Failure> {
         let source = self.primary_source(gateway).await?;
-        let (_, objects) = self.fetch(gateway, &source, id.kind, 0).await?;
+        let (_, objects) = self.fetch(gateway, &source, id.kind, None).await?;
         let has = self.worker.run(move || {
             let objects: Vec<Object> = parse(&objects)?;
             Ok(objects.iter().any(|object| object.id() == id))
@@ -203,7 +226,7 @@ impl Wan {
         gateway: &G,
         source: &Source,
         kind: Kind,
-        index: u64,
+        after: Option<&Version>,
     ) -> Result<(u64, Bytes), Failure> {
         let info = gateway.info();
         let links = self.links(&source.datacenter)?;
@@ -212,7 +235,8 @@ impl Wan {
             cluster: source.cluster.clone(),
             restore: source.restore.clone(),
             kind,
-            index,
+            index: after.map_or(0, |version| version.index),
+            digests: after.map(|version| version.digests.clone()),
         };
         let body = Bytes::from(curia_query::json(&request));
         let token = info.tokens.and_then(|tokens| tokens.now().replication);
@@ -262,7 +286,10 @@ impl Wan {
         let mut losses = Vec::new();
         let (kinds, index) = state.inspection(&source, self.state.has_acls());
         for kind in kinds {
-            let (_, (lost, hash)) = self.compare(gateway, &source, (kind, 0), list).await?;
+            let (_, primary) = self.fetch(gateway, &source, kind, None).await?;
+            let local = local_objects(gateway, &WanQuery::Objects(kind)).await?;
+            let listed = self.worker.run(move || list(&local, &primary));
+            let (lost, hash) = listed.await.map_err(internal)??;
             hasher.update(&hash.to_le_bytes());
             losses.extend(lost);
         }
@@ -302,10 +329,31 @@ impl Wan {
     }
 }
 
-/// The losses of one kind, and a hash of their content without secrets.
-fn list(local: &[Object], primary: &[Object]) -> (Vec<(Id, String, bool)>, u64) {
+/// This datacenter's answer to a query for objects.
+async fn local_objects<G: Cluster>(gateway: &G, query: &WanQuery) -> Result<Bytes, Failure> {
+    let (_, mut objects) = read(gateway, ReadMode::Default, Wait::default(), query).await?;
+    // `whole` alone limits the size, which would stop revocations in a datacenter with many tokens.
+    objects.gather(usize::MAX).await?;
+    objects.whole().await
+}
+
+/// A list of all objects has no digests, so all its buckets count as changed.
+fn parse_changes(json: &[u8]) -> Result<Changes, Failure> {
+    if !json.starts_with(b"[") {
+        return parse(json);
+    }
+    Ok(Changes {
+        digests: Digests::default(),
+        objects: parse(json)?,
+    })
+}
+
+/// The losses of one kind, and a hash of their content without secrets. Both arguments are JSON lists of [`Object`].
+fn list(local: &[u8], primary: &[u8]) -> Result<(Losses, u64), Failure> {
+    let local: Vec<Object> = parse(local)?;
+    let primary: Vec<Object> = parse(primary)?;
     let (mut listed, mut hasher) = (Vec::new(), Xxh3::new());
-    for loss in losses(local, primary) {
+    for loss in losses(&local, &primary) {
         let mut object = loss.object.clone();
         if let Object::Token(token) = &mut object {
             token.secret_id.clear();
@@ -313,5 +361,5 @@ fn list(local: &[Object], primary: &[Object]) -> (Vec<(Id, String, bool)>, u64) 
         hasher.update(&curia_query::json(&(&object, loss.is_replaced)));
         listed.push((object.id(), object.name().to_owned(), loss.is_replaced));
     }
-    (listed, hasher.digest())
+    Ok((listed, hasher.digest()))
 }

@@ -1,20 +1,22 @@
 //! The leader task that copies ACL objects and config entries from the primary datacenter.
 //!
-//! Each kind has a blocking query on the primary, whose result is compared with the local objects. Nothing is
-//! kept between rounds, so a new leader needs no handover. [`curia_fsm::replication`] refuses every copy until
+//! Each kind has a blocking query on the primary, whose result is compared with the local objects. After a complete
+//! round, the next one compares only the buckets that have changed since. Any other round, such as the first of a new
+//! leader, compares all objects, so there is no handover. [`curia_fsm::replication`] refuses every copy until
 //! the primary is stored as the source, which this task does only if no object is lost by it, or if
 //! this datacenter follows that cluster already.
 
 use std::{
     cell::{Cell, RefCell},
+    mem,
     rc::Rc,
     time::{Duration, Instant, SystemTime},
 };
 
 use curia_datapath::routing::router::Router;
-use curia_fsm::replication::{Kind, Replication, Source, plan};
+use curia_fsm::replication::{Kind, Replication, Source};
 use curia_gateway::{ServerRequests, auth::AccessState};
-use curia_link::wan::{ReplicationStatus, Wan};
+use curia_link::wan::{ReplicationStatus, Version, Wan};
 use curia_runtime::{
     log_throttle::LogThrottle,
     owned_task::OwnedTask,
@@ -29,6 +31,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long an inspection that found losses holds while no local object changes.
 const INSPECTION_TTL: Duration = Duration::from_secs(30);
+/// After this time all objects are compared again, which repairs a copy that has changed by any other cause.
+const FULL_ROUND_PAUSE: Duration = Duration::from_secs(60);
 /// Between two warnings about one error.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
@@ -143,11 +147,16 @@ impl Replicator {
     }
 
     async fn follow(self: Rc<Self>, source: Source, kind: Kind) {
-        let mut index = 0;
+        let mut copied = Version::default();
+        let mut full_round_at = Instant::now();
         loop {
-            match self.round(&source, kind, index).await {
+            if full_round_at.elapsed() >= FULL_ROUND_PAUSE {
+                copied = Version::default();
+                full_round_at = Instant::now();
+            }
+            match self.round(&source, kind, mem::take(&mut copied)).await {
                 Ok(reached) => {
-                    index = reached;
+                    copied = reached;
                     sleep(PAUSE).await;
                 }
                 Err(failure) => {
@@ -156,26 +165,20 @@ impl Replicator {
                         return self.is_outdated.set(true);
                     }
                     self.report(&failure);
-                    index = 0;
                     sleep(RETRY_PAUSE).await;
                 }
             }
         }
     }
 
-    /// Waits for a change after `index` in the primary, and copies it. Returns the primary's index.
-    async fn round(&self, source: &Source, kind: Kind, index: u64) -> Result<u64, Failure> {
-        let from = source.clone();
-        let compared = (self.wan).compare(
-            &self.router,
-            source,
-            (kind, index),
-            move |local, primary| {
-                let commands = plan(&from, local, primary);
-                commands.iter().map(Replication::encode).collect::<Vec<_>>()
-            },
-        );
-        let (index, commands) = compared.await?;
+    /// Waits for a change after `copied` in the primary, and copies it. Returns the version to go on from.
+    async fn round(
+        &self,
+        source: &Source,
+        kind: Kind,
+        copied: Version,
+    ) -> Result<Version, Failure> {
+        let (version, commands) = self.wan.plan(&self.router, source, kind, copied).await?;
         let mut is_complete = true;
         for command in commands {
             is_complete &= self.router.record(command).await?.ok;
@@ -186,12 +189,12 @@ impl Replicator {
                  or SecretID; delete one of the two",
                 source.datacenter
             ));
-            return Ok(index);
+            return Ok(version.incomplete());
         }
         let mut status = self.wan.state.replication();
-        status.indexes.insert(kind, index);
+        status.indexes.insert(kind, version.index);
         status.last_success = Some(SystemTime::now());
-        Ok(index)
+        Ok(version)
     }
 
     fn report(&self, failure: &Failure) {

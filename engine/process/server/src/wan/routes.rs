@@ -8,7 +8,7 @@ use std::{rc::Rc, time::Duration};
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_datapath::routing::router::Router;
-use curia_fsm::replication::Kind;
+use curia_fsm::{Feature, replication::Kind};
 use curia_gateway::{
     ClusterView,
     auth::{AclResolver, Principal, Purpose, ask, executed},
@@ -28,7 +28,7 @@ use curia_query::{
     acl::{Resolved, View},
     json,
     prepared::Execution,
-    wan::WanQuery,
+    wan::{Selection, WanQuery},
 };
 use futures_lite::{StreamExt, stream};
 use http::Method;
@@ -153,7 +153,7 @@ impl WanRoutes<'_> {
         JsonStream::from(found.instances).whole().await
     }
 
-    /// All or nothing: a list that ACLs had filtered would make the secondary delete the rest.
+    /// No ACL filter applies: a list that ACLs had filtered would make the secondary delete the rest.
     async fn objects(&self, call: &LinkCall, asked: ObjectsRequest) -> Result<LinkBody, Failure> {
         let path = match asked.kind {
             Kind::Policy => "/v1/acl/policies",
@@ -187,7 +187,12 @@ impl WanRoutes<'_> {
                 ms: OBJECTS_WAIT.as_millis() as u32,
             },
         };
-        let query = WanQuery::Objects(asked.kind);
+        let query = match asked.digests {
+            Some(digests) if Feature::ReplicatedChanges.is_on(self.router.feature_level()) => {
+                WanQuery::Selected(asked.kind, Selection::Since(digests))
+            }
+            _ => WanQuery::Objects(asked.kind),
+        };
         let (index, list) = read(self.router, ReadMode::Default, wait, &query).await?;
         // The token may have been revoked during the wait.
         authorize().await?;
