@@ -12,6 +12,8 @@ use crate::error::CliError;
 
 /// A server sends an event at least every 10 s, so a stream that is silent for this long has lost it.
 const SILENCE_MAX: Duration = Duration::from_secs(25);
+/// The most that is read from the stream at once.
+const BUFFER_BYTES: usize = 64 * 1024;
 
 /// The response to a request for a watch.
 pub(crate) enum Opened {
@@ -64,8 +66,15 @@ impl Client {
         self.warn_if_outdated(response.headers());
         Ok(Opened::Events(Events {
             may_be_filtered: self.may_be_filtered(response.headers()),
-            body: BufReader::new(response.into_body().into_reader()),
+            body: BufReader::with_capacity(BUFFER_BYTES, response.into_body().into_reader()),
         }))
+    }
+}
+
+impl Events {
+    /// Whether the next event has arrived, so that reading it cannot wait.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.body.buffer().windows(2).any(|pair| pair == b"\n\n")
     }
 }
 

@@ -160,14 +160,22 @@ struct Printer {
 
 impl Printer {
     /// Prints the events of one stream. Changes are held back until the last of their transaction has come.
-    fn print(&mut self, events: Events, client: &Client) -> Result<End, CliError> {
+    fn print(&mut self, mut events: Events, client: &Client) -> Result<End, CliError> {
         let may_be_filtered = self.is_of_prefix && events.may_be_filtered;
         if may_be_filtered {
             warn_of_acls();
         }
         let mut end = End::Broken;
         let mut held = String::new();
-        for mut event in events {
+        // Events that have arrived together are written together.
+        let mut complete = String::new();
+        loop {
+            if !events.is_ready() && !write(&std::mem::take(&mut complete))? {
+                return Ok(End::Unread);
+            }
+            let Some(mut event) = events.next() else {
+                break;
+            };
             let marks: Marks = serde_json::from_str(&event.data).context(UNEXPECTED)?;
             match marks.known_leader {
                 Some(false) if client.moves_to_leader() => break,
@@ -194,14 +202,14 @@ impl Printer {
             if event.name != "progress" || self.shows_progress {
                 held += &line(&event, &self.cursor);
             }
-            if !write(&std::mem::take(&mut held))? {
-                return Ok(End::Unread);
-            }
+            complete += &held;
+            held.clear();
         }
         if std::mem::take(&mut self.has_rows) {
-            write(
-                "{\"Event\":\"reset\",\"Reason\":\"the stream has ended within the rows: start over\"}\n",
-            )?;
+            complete += "{\"Event\":\"reset\",\"Reason\":\"the stream has ended within the rows: start over\"}\n";
+        }
+        if !write(&complete)? {
+            return Ok(End::Unread);
         }
         Ok(end)
     }
