@@ -114,13 +114,18 @@ impl RowStream for Rows {
         match self {
             Self::Few(batch) => batch.take().map(Ok),
             Self::List(list) => {
-                let mut list = match list.get() {
-                    Ok(list) => list,
+                let mut rows = Vec::new();
+                let (has_more, ttls_ms) = match list.get() {
+                    Ok(mut list) => {
+                        let has_more = list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows);
+                        (has_more, list.ttls_ms(&rows))
+                    }
                     Err(closed) => return Some(Err(closed)),
                 };
-                let mut rows = Vec::new();
-                list.next_rows(ROWS_PER_SLICE, PIECE_BYTES, &mut rows);
-                let ttls_ms = list.ttls_ms(&rows);
+                // A reader that hides these rows has nothing to send, and would ask again without a pause.
+                if has_more {
+                    let_others_run().await;
+                }
                 (!rows.is_empty()).then(|| Ok(Batch::local(rows, ttls_ms)))
             }
             Self::Merged(merged) => Box::pin(merged.next_batch()).await.transpose(),
@@ -185,3 +190,49 @@ impl RowBatch for Batch {
 pub const ROWS_PER_SLICE: usize = 512;
 /// Bytes after which a piece of a long answer ends. A client that does not read costs a few pieces.
 pub const PIECE_BYTES: usize = 128 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use curia_runtime::executor::block_on;
+    use curia_state::{KvQuery, Store, schema::Kvs};
+    use futures_lite::future::poll_once;
+    use wire::Index;
+
+    use super::*;
+
+    /// How often a reader that takes all of so many rows lets other tasks run.
+    async fn pauses(count: usize) -> usize {
+        let mut store = Store::new();
+        let mut txn = store.begin();
+        for number in 0..count {
+            let row = KvRowRef {
+                key: &number.to_be_bytes(),
+                value: b"",
+                flags: 0,
+                create_index: Index(1),
+                modify_index: Index(1),
+                lock_index: 0,
+                session: b"",
+            };
+            txn.put::<Kvs>(KvRow::new(row, &mut Vec::new())).unwrap();
+        }
+        txn.commit();
+        let mut rows = Rows::List(OpenView::new(store.kv_rows(&KvQuery::default())));
+        let mut reading = pin!(async { while rows.next_batch().await.is_some() {} });
+        let mut pauses = 0;
+        while poll_once(&mut reading).await.is_none() {
+            pauses += 1;
+        }
+        pauses
+    }
+
+    #[test]
+    fn other_tasks_run_between_the_slices_of_a_local_listing() {
+        block_on(async {
+            assert_eq!(pauses(10).await, 0);
+            assert_eq!(pauses(3 * ROWS_PER_SLICE + 10).await, 3);
+        });
+    }
+}
