@@ -14,7 +14,8 @@ type call struct {
 	id   uint64 // 0 until the request is sent
 
 	reply     wire.Reply
-	replySize int // of the pieces so far, in bytes
+	earlier   [][]wire.Row // the rows of the pieces before the last
+	replySize int          // of the pieces so far, in bytes
 	err       error
 	hasEnded  bool
 	hasPieces bool          // whether rows have gone to the pieces of its conn

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -159,9 +160,7 @@ func (c *conn) dropAbandoned() {
 
 // end ends a call that is neither queued nor sent. The caller holds c.mu.
 func (c *conn) end(call *call, err error) {
-	if err != nil {
-		call.reply = wire.Reply{} // an error voids earlier pieces
-	}
+	call.earlier = nil
 	call.err, call.hasEnded = err, true
 	c.ended.push(call)
 }
@@ -401,13 +400,16 @@ func (c *conn) deliver(id uint64, piece *wire.Reply, size int) error {
 		return nil
 	}
 	call.replySize += size
-	if len(call.reply.Rows) > 0 {
-		piece.Rows = append(call.reply.Rows, piece.Rows...)
+	if piece.More {
+		// Appending would copy a long result about five times.
+		call.earlier = append(call.earlier, piece.Rows)
+		return nil
+	}
+	if len(call.earlier) > 0 {
+		piece.Rows = slices.Concat(append(call.earlier, piece.Rows)...)
 	}
 	call.reply = *piece
-	if !piece.More {
-		c.endSent(call, nil)
-	}
+	c.endSent(call, nil)
 	return nil
 }
 

@@ -194,6 +194,26 @@ func TestCloseWithCallsInFlight(t *testing.T) {
 	conn.expectClose()
 }
 
+func TestPiecesAreJoined(t *testing.T) {
+	client, _, conn := dialMock(t, Config{})
+	var keys string
+	listed := async(func() error {
+		entries, err := client.List(t.Context(), "")
+		for _, entry := range entries {
+			keys += entry.Key
+		}
+		return err
+	})
+	id := conn.expectRequest(wire.Request{Method: wire.List})
+	for i, piece := range []wire.Reply{rows("a", "b"), rows(), rows("c"), rows("d")} {
+		piece.More = i < 3
+		conn.reply(id, piece)
+	}
+	if err := receive(t, listed); err != nil || keys != "abcd" {
+		t.Errorf("got %q, %v", keys, err)
+	}
+}
+
 func TestFailureVoidsPieces(t *testing.T) {
 	client, _, conn := dialMock(t, Config{})
 	read := asyncGet(t.Context(), client, "a")

@@ -183,6 +183,12 @@ func (t Table) Table(slot int) (Table, bool) {
 	return Table{r: t.r}, false
 }
 
+// TableCount returns how many tables [Table.Tables] can yield at most.
+func (t Table) TableCount(slot int) int {
+	_, length := t.vector(slot)
+	return int(max(min(length, t.r.unread/elementBytesMin), 0))
+}
+
 // Tables returns the elements of a vector of tables.
 func (t Table) Tables(slot int) iter.Seq[Table] {
 	return func(yield func(Table) bool) {

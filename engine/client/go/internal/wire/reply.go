@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"math"
+	"slices"
 	"time"
 
 	"curia/internal/flat"
@@ -175,6 +176,7 @@ func (reply *Reply) decodeBody(root flat.Table) (err error) {
 }
 
 func decodeRows(t flat.Table) (rows []Row) {
+	rows = slices.Grow(rows, t.TableCount(0))
 	for row := range t.Tables(0) {
 		rows = append(rows, decodeRow(row))
 	}
