@@ -69,6 +69,22 @@ fn a_udp_check_fails_only_if_its_datagram_is_refused() {
 }
 
 #[test]
+fn an_agent_starts_with_checks_whose_first_result_comes_at_once() {
+    let closed = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address = closed.local_addr().unwrap();
+    closed.connect(address).unwrap();
+    let check = |at| json!({"name": format!("c{at}"), "udp": address, "interval": "1s"});
+    let checks = Vec::from_iter((0..200).map(check));
+    let mut group = configured(1, &json!({ "checks": checks }));
+    // Some first runs are due at once in about every second start.
+    for _ in 0..8 {
+        wait_for_result(&group[0], "c0", "critical", "read udp");
+        group[0].stop();
+        group[0].start();
+    }
+}
+
+#[test]
 fn a_udp_check_sends_again_until_its_timeout() {
     let service = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = service.local_addr().unwrap();

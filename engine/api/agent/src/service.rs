@@ -522,6 +522,14 @@ impl Agent {
 
     /// Starts a task for each check that runs and has none.
     fn start_runs(self: &Rc<Self>) {
+        // A task begins inside `spawn`, and may record a result there. So nothing may be borrowed meanwhile.
+        for (id, generation) in self.take_new_runs() {
+            pacing::spawn(Work::Check, Rc::clone(self).run(id, generation));
+        }
+    }
+
+    /// The id and generation of each check that needs a task. From now on, they count as running.
+    fn take_new_runs(&self) -> Vec<(String, u64)> {
         let local = self.local.borrow();
         let mut running = self.running.borrow_mut();
         running.retain(|id, generation| {
@@ -530,14 +538,15 @@ impl Agent {
                 .get(id)
                 .is_some_and(|check| check.generation == *generation)
         });
+        let mut new = Vec::new();
         for (id, check) in local.checks() {
             let runs = check.definition.interval_ns > 0;
             if runs && !running.contains_key(id) {
                 running.insert(id.clone(), check.generation);
-                let run = Rc::clone(self).run(id.clone(), check.generation);
-                pacing::spawn(Work::Check, run);
+                new.push((id.clone(), check.generation));
             }
         }
+        new
     }
 
     /// Runs a check for as long as it is registered as it is.
