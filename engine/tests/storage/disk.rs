@@ -469,8 +469,9 @@ fn a_reload_during_a_repair_counts() {
 /// Damages the end of a stopped server's log, and so its vote.
 pub(crate) fn lose_tail(server: &Server) {
     let (segment, end) = end_of_log(server);
-    for block in 0..3 {
-        flip(&segment, end - block * 4096 - 2000);
+    // The beginning of each block, because the rest may be padding, whose damage needs no repair.
+    for block in 1..=3 {
+        flip(&segment, end - block * 4096 + 96);
     }
 }
 
@@ -479,7 +480,8 @@ pub(crate) fn lose_tail(server: &Server) {
 fn two_of_five_with_damaged_tails_come_back_together() {
     let mut group = Group::formed(5, &[]);
     let damaged: Vec<usize> = group.followers().into_iter().take(2).collect();
-    fill(&group[damaged[0]], 40, 3000);
+    // Small values, so that each batch is mostly padding.
+    fill(&group[damaged[0]], 40, 1);
     group.wait_for_equal_states();
     for at in &damaged {
         group[*at].kill();
