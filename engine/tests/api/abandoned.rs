@@ -149,7 +149,7 @@ fn a_frozen_agent_drops_the_writes_that_were_abandoned_meanwhile() {
 
 #[test]
 fn a_write_that_waits_for_a_leader_is_dropped_when_it_is_abandoned() {
-    let mut group = Group::formed(2, &["-set=performance.rpc_hold_timeout=60s"]);
+    let mut group = Group::formed(2, &[STEADY, "-set=performance.rpc_hold_timeout=60s"]);
     let agent = client(&group, 2, "agent", 0, &[]);
     let mut writers = Writer::all(&group[0]);
     writers.push(Writer::at_server_port(&group[0]));

@@ -131,7 +131,7 @@ fn a_cut_off_server_is_left_by_stale_reads_and_passed_by_new_clients() {
     let Some(network) = Network::enter() else {
         return;
     };
-    let group = acl::guarded(3, json!({}));
+    let group = acl::guarded_with(3, json!({}), &[STEADY]);
     let token = acl::bearer(&group[0], "app", r#"key "k" { policy = "write" }"#);
     let cut_off = group.followers()[0];
     let order = [0, 1, 2].map(|step| &group[(cut_off + step) % 3]);
