@@ -16,12 +16,16 @@ use crate::cluster::{
 #[test]
 fn a_link_outlasts_a_late_heartbeat() {
     let mut group = Group::formed(1, &[]);
-    let agent = client(&group, 3, "a", 0, &[]);
+    let mut agent = client(&group, 3, "a", 0, &[]);
     wait_for_serf_health(&group[0], "a", "passing");
     let mut events = watch(&agent);
     group[0].pause();
     agent.wait_for_log("no answer to a heartbeat");
-    group[0].signal(libc::SIGCONT);
+    // The agent dials again by now. It waits, so that the answer arrives before a new link is ready.
+    agent.pause();
+    group[0].resume();
+    group[0].put_through_elections("/v1/kv/resumed", b"");
+    agent.resume();
     agent.put_through_elections("/v1/kv/w/after", b"");
     assert_eq!(agent.log_text().matches("attached to server").count(), 1);
     expect_line(&mut events, "w/after");
