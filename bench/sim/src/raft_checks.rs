@@ -219,6 +219,16 @@ impl Promises {
         Ok(())
     }
 
+    /// A repair without a leader has ended with this term and last index. It may drop acknowledged entries that no leader
+    /// can commit any more (`curia_shard::repair::votes`). [`Self::opened`] still requires the committed ones.
+    pub fn took_most_complete(&mut self, server: usize, shard: ShardId, end: (Term, Index)) {
+        if let Some(held) = &mut self.held[(server, shard)]
+            && held.0 == end.0
+        {
+            *held = end.min(*held);
+        }
+    }
+
     /// A shard of a server was repaired, by the log of a leader of `followed` if its end was damaged;
     /// before it asked, somebody had led in the term `newest`.
     /// Only a vote in a term in which nobody was elected may be forgotten (`curia_shard::repair::votes`).

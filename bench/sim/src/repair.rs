@@ -249,8 +249,12 @@ impl World {
             ));
         }
         let state = starting.startup.log().hard_state(shard);
+        let end = (state.term, starting.startup.log().last_index(shard));
         let newest = observed.newest;
-        self.counts.leaderless_repairs += u64::from(is_leaderless);
+        if is_leaderless {
+            self.counts.leaderless_repairs += 1;
+            self.promises.took_most_complete(at, shard, end);
+        }
         self.promises.repaired(at, shard, state, followed, newest)
     }
 }
