@@ -36,8 +36,7 @@ fn configured_with(size: usize, config: &Value, flags: &[&str]) -> Group {
     for _ in 0..size {
         group.add(size, &[&[file.as_str()], flags].concat());
     }
-    group.start_all();
-    group.wait_for_leader();
+    group.form();
     group
 }
 

@@ -78,11 +78,10 @@ impl Group {
         group
     }
 
-    /// The same, started and with a leader.
+    /// The same, after [`Self::form`].
     pub fn formed(size: usize, flags: &[&str]) -> Self {
         let mut group = Self::new(size, flags);
-        group.start_all();
-        group.wait_for_leader();
+        group.form();
         group
     }
 
@@ -157,6 +156,17 @@ impl Group {
             .filter(|server| !server.is_running())
         {
             server.start();
+        }
+    }
+
+    /// Starts all servers, and waits until each is ready.
+    ///
+    /// A follower names its leader before it has applied anything. Until then it forwards even `stale` reads.
+    pub fn form(&mut self) {
+        self.start_all();
+        self.wait_for_leader();
+        for server in &self.servers {
+            server.get_until_ok("/v1/agent/ready");
         }
     }
 

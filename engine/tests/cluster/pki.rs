@@ -167,13 +167,12 @@ pub fn parse(config: &Value) -> Result<AgentConfig, String> {
 }
 
 impl Group {
-    /// Starts all servers with this configuration, and waits for a leader.
+    /// Starts all servers with this configuration, and waits until each is ready.
     pub fn start_with(&mut self, config: &Value) {
         for server in &mut self.servers {
             server.configure(config);
         }
-        self.start_all();
-        self.wait_for_leader();
+        self.form();
     }
 }
 
