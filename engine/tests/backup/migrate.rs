@@ -7,7 +7,7 @@ mod registrations;
 use std::{
     fs,
     io::{Read, Write},
-    net::{IpAddr, Shutdown, TcpListener, TcpStream},
+    net::{IpAddr, Shutdown, TcpStream},
     thread,
     time::Duration,
 };
@@ -252,10 +252,7 @@ fn a_standby_starts_first_and_keeps_requests_until_consuls_client_answers() {
     let mut fleet = Fleet::new(&[]);
     fleet.standby.kill();
     fleet.old_client.kill();
-    let address = fleet.standby.at(8500);
-    let taken = wait_for("the port", || {
-        TcpListener::bind(address).map_err(|it| it.to_string())
-    });
+    let taken = fleet.standby.take_port(8500);
     let start_waiting = |standby: &mut Server| {
         let before = standby.log_text().len();
         standby.start();
@@ -273,7 +270,7 @@ fn a_standby_starts_first_and_keeps_requests_until_consuls_client_answers() {
     start_waiting(&mut fleet.standby);
     drop(taken);
     wait_for("its port", || {
-        TcpStream::connect(address).map_err(|it| it.to_string())
+        TcpStream::connect(fleet.standby.at(8500)).map_err(|it| it.to_string())
     });
     let kept = send(&fleet.standby, "PUT /v1/kv/kept", "close");
     fleet.old_client.start();

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, SocketAddr, TcpListener},
     ops::{Deref, DerefMut},
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
@@ -101,6 +101,13 @@ impl Server {
             "{} had ended before it was killed: {status}",
             self.name
         );
+    }
+
+    /// Listens at a port of this ended server. The kernel closes its io_uring instances, and so its sockets, later.
+    pub fn take_port(&self, port: u16) -> TcpListener {
+        wait_for("the port of an ended server", || {
+            TcpListener::bind(self.at(port)).map_err(|why| why.to_string())
+        })
     }
 
     /// SIGTERM, and waits for a clean end.

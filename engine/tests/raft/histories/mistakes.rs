@@ -2,7 +2,6 @@
 
 use std::{
     io::{Read, Write},
-    net::TcpListener,
     process::Stdio,
     thread,
     time::{Duration, Instant},
@@ -107,7 +106,7 @@ fn a_server_whose_pause_has_outlasted_the_hold_refuses_without_another() {
 fn recover_hears_the_left_out_servers_although_it_is_stopped_and_continued() {
     let mut group = Group::healthy(3, &[]);
     (0..3).for_each(|at| group[at].kill());
-    let listeners = [1, 2].map(|at| TcpListener::bind(group[at].server_address()).unwrap());
+    let listeners = [1, 2].map(|at| group[at].take_port(8300));
     let dir = format!("-data-dir={}", group[0].data.display());
     let mut command = curia(&["operator", "raft", "recover", &dir]);
     let command = command
