@@ -225,6 +225,31 @@ fn reply(raw: &mut Raw) -> (u64, bool, usize) {
     (frame.request.0, reply.more, rows)
 }
 
+/// Asks for the listing as request 1, and returns the number of rows that come without credit.
+fn first_window(raw: &mut Raw) -> usize {
+    raw.send(&listing(1));
+    let pieces = (0..limits::REPLY_WINDOW_PIECES).map(|_| {
+        let (request, more, rows) = reply(raw);
+        assert_eq!((request, more), (1, true));
+        rows
+    });
+    pieces.sum()
+}
+
+/// Gives credit until request 1 ends, and returns the number of those rows.
+fn remaining_rows(raw: &mut Raw) -> usize {
+    let mut rows = 0;
+    loop {
+        raw.send(&credit(1, 1));
+        let (request, more, some) = reply(raw);
+        assert_eq!(request, 1);
+        rows += some;
+        if !more {
+            return rows;
+        }
+    }
+}
+
 /// A forwarded listing runs one window ahead of its credit, continues when credit arrives, and ends
 /// when the requester cancels it, so nothing waits forever.
 #[test]
@@ -232,41 +257,28 @@ fn a_forwarded_listing_waits_for_credit_and_ends_with_its_asker() {
     let group = Group::formed(3, &[STEADY]);
     let leader = &group[group.wait_for_leader()];
     fill(leader);
-    let mut raw = peer(leader);
-    raw.send(&listing(1));
-    let mut rows = 0;
-    for _ in 0..limits::REPLY_WINDOW_PIECES {
-        let (request, more, some) = reply(&mut raw);
-        assert_eq!((request, more), (1, true));
-        rows += some;
-    }
-    // Nothing but the answer to what was asked later comes, which waits for no credit.
-    for request in 2..40 {
-        raw.send(&status(request));
-        assert_eq!(reply(&mut raw), (request, false, 0));
-    }
-    loop {
-        raw.send(&credit(1, 1));
-        let (request, more, some) = reply(&mut raw);
-        assert_eq!(request, 1);
-        rows += some;
-        if !more {
-            break;
-        }
-    }
-    assert_eq!(rows, ROWS);
-    // Its request ID is free again, so no state is left; the same holds when the requester leaves
-    // early.
-    for _ in 0..3 {
-        raw.send(&listing(1));
-        for _ in 0..limits::REPLY_WINDOW_PIECES {
-            assert_eq!(reply(&mut raw).0, 1);
-        }
-        raw.send(&credit(1, 0));
-        raw.send(&status(50));
-        assert_eq!(reply(&mut raw).0, 50);
+    // Its request ID becomes free, so no state is left. A use that comes too early closes the connection.
+    for is_cancelled in [false, true] {
+        wait_for("a free request ID", || {
+            let mut raw = peer(leader);
+            let rows = first_window(&mut raw);
+            if is_cancelled {
+                raw.send(&credit(1, 0));
+            }
+            // Nothing but the answer to what was asked later comes, which waits for no credit.
+            for request in 2..40 {
+                raw.send(&status(request));
+                assert_eq!(reply(&mut raw), (request, false, 0));
+            }
+            if !is_cancelled {
+                assert_eq!(rows + remaining_rows(&mut raw), ROWS);
+            }
+            raw.send(&listing(1));
+            check(matches!(raw.next(), Ok(Some(_))), || "closed".into())
+        });
     }
     // The same number twice is a fault of the peer's; its connection takes the listing with it.
+    let mut raw = peer(leader);
     raw.send(&listing(1));
     raw.send(&listing(1));
     raw.expect_close();
