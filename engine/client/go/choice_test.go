@@ -47,7 +47,7 @@ func TestChoiceOfAnAgent(t *testing.T) {
 	if err := decoder.Decode(&cases); err != nil {
 		t.Fatal(err)
 	}
-	// The cases mostly wait, so all run at once.
+	// The cases mostly wait, so they run side by side.
 	var running sync.WaitGroup
 	for _, c := range cases {
 		running.Add(1)
@@ -55,6 +55,8 @@ func TestChoiceOfAnAgent(t *testing.T) {
 			defer running.Done()
 			t.Run(c.Name, c.play)
 		}()
+		// If all connected at once, they could delay a healthy agent until the client passes it.
+		time.Sleep(50 * time.Millisecond)
 	}
 	running.Wait()
 }

@@ -168,6 +168,8 @@ fn the_table_of_cases_is_followed() {
                 playing.spawn(play(case.clone(), Port::Server));
             }
             playing.spawn(play(case, Port::Http));
+            // If all connected at once, they could delay a healthy mock until the client passes it.
+            sleep(Duration::from_millis(50)).await;
         }
         let wrong = Vec::from_iter(playing.join_all().await.into_iter().flatten());
         assert!(wrong.is_empty(), "{wrong:#?}");
