@@ -270,7 +270,7 @@ fn a_standby_starts_first_and_keeps_requests_until_consuls_client_answers() {
     start_waiting(&mut fleet.standby);
     drop(taken);
     wait_for("its port", || {
-        TcpStream::connect(fleet.standby.at(8500)).map_err(|it| it.to_string())
+        TcpStream::connect(fleet.standby.at(8500)).map_err(|error| error.to_string())
     });
     let kept = send(&fleet.standby, "PUT /v1/kv/kept", "close");
     fleet.old_client.start();
