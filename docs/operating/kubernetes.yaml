@@ -47,7 +47,7 @@ spec:
               labelSelector: { matchLabels: { app: curia } }
       containers:
         - name: curia
-          image: REGISTRY/curia:0.10.0
+          image: REGISTRY/curia:0.11.0
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           args:
             - agent

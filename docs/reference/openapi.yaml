@@ -2,7 +2,7 @@
 openapi: 3.1.0
 info:
   title: curia HTTP API
-  version: 0.10.0
+  version: 0.11.0
   license: {name: Apache-2.0, identifier: Apache-2.0}
   description: |
     curia is a replicated store for keys, locks and a catalog of services. It serves Consul's HTTP API, which explains
