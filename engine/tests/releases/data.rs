@@ -95,6 +95,16 @@ fn release_0_9_with_four_shards_opens() {
     opens("0.9", 4);
 }
 
+#[test]
+fn release_0_10_opens() {
+    opens("0.10", 1);
+}
+
+#[test]
+fn release_0_10_with_four_shards_opens() {
+    opens("0.10", 4);
+}
+
 fn opens(release: &str, shards: usize) {
     let mut group = Group::with_defaults();
     let home = group.home().to_owned();
@@ -151,6 +161,9 @@ fn opens(release: &str, shards: usize) {
     });
     assert_eq!(BTreeSet::from_iter(holding).len(), shards);
     assert!(all.is_sorted() && all.iter().any(|key| key == "later/key"));
+    if release == "0.10" {
+        assert_ttls_of_a_year(server, root);
+    }
     // The agent registers this with the token that the release has stored.
     wait_for("the agent's service in the catalog", || {
         let found = get(server, root, "catalog/service/local-new")?;
@@ -185,6 +198,18 @@ fn assert_index_exceeds_former_sum(server: &Server, token: &str, shards: usize) 
     assert!(listed > parts.iter().sum(), "{parts:?}, then {listed}");
     server.put_through_elections(&format!("/v1/kv/later/first?token={token}"), b"");
     assert!(index("later/first") > listed);
+}
+
+/// The rest of a TTL falls, so the recorded answers leave these keys out.
+fn assert_ttls_of_a_year(server: &Server, token: &str) {
+    for key in ["kv/timed/old", "kv/timed/new"] {
+        let rows = wait_for(key, || get(server, token, key));
+        let rest = rows[0]["TTL"].as_str().unwrap_or_default();
+        assert!(
+            rest.starts_with("8759h") || rest.starts_with("8760h"),
+            "{rows}"
+        );
+    }
 }
 
 fn get(server: &Server, token: &str, path: &str) -> Result<Value, String> {

@@ -1,7 +1,7 @@
-//! Takes a running cluster from plain text to mutual TLS and back, by the steps of the changelog.
+//! Takes a running cluster from plain text to mutual TLS and back, by the steps of the manual.
 //!
-//! `CURIA_FORMER` names the executable of release 0.9, as in the campaign. Without it, this build stands in for that
-//! release: with the opt-out it uses only what the configuration states, and its new files are removed.
+//! The agents in plain text run the last release, if `CURIA_FORMER` names its executable, as in the campaign. They have
+//! the opt-out, and lack the files about the server port, like a data directory of release 0.9.
 
 use std::{env, fs, process::Command};
 
@@ -38,12 +38,10 @@ enum Release {
 /// Writes an agent's whole configuration, so that `curia validate` sees what the start will.
 fn configure(agent: &mut Server, release: &Release) {
     let is_server = agent.flags.iter().any(|flag| flag == "-server");
-    let former = env::var_os("CURIA_FORMER");
-    let (program, mut config) = match (release, former) {
-        (Release::Current(config), _) => (CURIA.into(), config.clone()),
-        (Release::Former(config), Some(former)) => (former, config.clone()),
-        (Release::Former(config), None) => (
-            CURIA.into(),
+    let (program, mut config) = match release {
+        Release::Current(config) => (CURIA.into(), config.clone()),
+        Release::Former(config) => (
+            env::var_os("CURIA_FORMER").unwrap_or(CURIA.into()),
             merged(config, json!({"insecure": {"server_port": true}})),
         ),
     };
@@ -73,7 +71,7 @@ fn start(agent: &mut Server, release: &Release) {
     wait_for("a read through the agent", || {
         agent.document("/v1/catalog/nodes?consistent")
     });
-    if is_former && agent.program[0] == CURIA {
+    if is_former {
         // Release 0.9 writes neither.
         remove_files(agent, &["server-port", "cluster.key"]);
     }
