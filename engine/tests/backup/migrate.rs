@@ -481,6 +481,14 @@ fn the_check_names_what_stands_in_the_way() {
     fleet.new[0].put_through_elections("/v1/kv/used", b"");
     fleet.fails(&["switch", "-no-fence"], "curia's cluster has keys");
     fleet.new[0].http().delete("/v1/kv/used").unwrap();
+    fleet.new[0].put_ok(
+        "/v1/config",
+        r#"{"Kind": "service-defaults", "Name": "db"}"#,
+    );
+    fleet.fails(
+        &["check"],
+        "has config entries, which a switch would discard; to accept that",
+    );
 
     let proxy = json!({"Node": "n", "Address": "192.0.2.1", "Service": {
         "Service": "p", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "web"},

@@ -9,8 +9,10 @@ use crate::{
     cli_support::{curia, finish},
     cluster::{
         acl::{self, ROOT, with},
+        check,
         group::Group,
         server::Server,
+        wait_for,
     },
 };
 
@@ -58,7 +60,7 @@ fn another_clusters_archive_replaces_keys_only_if_that_is_accepted() {
         for flags in [&[][..], &["-accept-loss=rows,tokens"]] {
             restore(flags).has(1, "add -accept-loss=keys to the command");
         }
-        restore(&["-accept-loss="]).has(1, "give keys, rows or tokens");
+        restore(&["-accept-loss="]).has(1, "give keys, rows, tokens or management");
         if !has_same_server {
             let why = refusal(server, "/v1/snapshot", &without_id(&archive));
             assert!(why.contains("it names none of these servers"), "{why}");
@@ -72,6 +74,7 @@ fn another_clusters_archive_replaces_keys_only_if_that_is_accepted() {
         // The lock of a snapshot agent leaves a cluster empty.
         server.delete_true("/v1/kv/test");
         server.put_true("/v1/kv/consul-snapshot/lock", "");
+        server.put_until_ok("/v1/session/create", r#"{"Name": "Snapshot agent"}"#);
         restore(&[]).has(0, "Restored snapshot");
     }
 }
@@ -131,4 +134,124 @@ fn a_deleted_token_is_valid_again_only_if_that_is_accepted() {
 
     server.put_ok(&with("/v1/snapshot?accept-loss=tokens", ROOT), &archive);
     assert_eq!(status(), 200);
+}
+
+fn as_another_clusters(archive: &[u8]) -> Vec<u8> {
+    repacked(archive, |meta, _| meta.cluster_id = Some("other".into()))
+}
+
+/// Waits until the server has written what a new one writes by itself.
+fn wait_for_catalog(server: &Server, services: usize) {
+    wait_for("the server's services", || {
+        let found = server.get_until_ok(&with("/v1/catalog/services", ROOT));
+        let count = found.json().as_object().map_or(0, serde_json::Map::len);
+        check(count == services, || found.text())
+    });
+}
+
+#[test]
+fn another_clusters_archive_replaces_only_what_a_new_cluster_has() {
+    let mut config = curia_harness::acl::config(
+        json!({"initial_management": ROOT, "agent": ROOT, "default": ROOT}),
+    );
+    config["services"] = json!([{"name": "configured"}]);
+    config["config_entries"] =
+        json!({"bootstrap": [{"kind": "service-defaults", "name": "configured"}]});
+    let group = acl::configured(1, &config);
+    let server = &group[0];
+    let route = with("/v1/snapshot", ROOT);
+    wait_for_catalog(server, 2);
+    server.get_until_ok(&with("/v1/config/service-defaults/configured", ROOT));
+    let own = server.get_until_ok(&route).body;
+    let foreign = as_another_clusters(&own);
+
+    let management = json!({"Policies": [{"Name": "global-management"}]});
+    let identity = |node| json!({"NodeIdentities": [{"NodeName": node, "Datacenter": "dc1"}]});
+    let entry =
+        |name, protocol| json!({"Kind": "service-defaults", "Name": name, "Protocol": protocol});
+    let jwks = json!({"JWKSURL": "http://127.0.0.1:1/", "BoundAudiences": ["a"]});
+    for (path, object, kind) in [
+        (
+            "catalog/register",
+            json!({"Node": "db", "Address": "192.0.2.1"}),
+            "nodes other than its servers",
+        ),
+        ("session/create", json!({"NodeChecks": []}), "sessions"),
+        (
+            "query",
+            json!({"Service": {"Service": "db"}}),
+            "prepared queries",
+        ),
+        ("config", entry("db", "tcp"), "config entries"),
+        ("acl/token", json!({}), "ACL tokens"),
+        ("acl/token", management, "ACL tokens"),
+        ("acl/token", identity("db"), "ACL tokens"),
+        ("acl/policy", json!({"Name": "p"}), "ACL policies"),
+        ("acl/role", json!({"Name": "r"}), "ACL roles"),
+        (
+            "acl/auth-method",
+            json!({"Name": "m", "Type": "jwt", "Config": jwks}),
+            "auth methods",
+        ),
+    ] {
+        server.put_until_ok(&with(&format!("/v1/{path}"), ROOT), object.to_string());
+        let why = refusal(server, &route, &foreign);
+        assert!(why.contains(&format!("which has {kind}.")), "{why}");
+        server.put_ok(&route, &own);
+    }
+
+    acl::token(server, identity(&server.name));
+    acl::token(
+        server,
+        json!({"TemplatedPolicies": [{"TemplateName": "builtin/dns"}]}),
+    );
+    server.put_ok(&route, &foreign);
+
+    server.put_ok(
+        &with("/v1/config", ROOT),
+        entry("configured", "http").to_string(),
+    );
+    assert!(refusal(server, &route, &foreign).contains("which has config entries."));
+    server.put_ok(
+        &with("/v1/agent/service/register", ROOT),
+        r#"{"Name": "web"}"#,
+    );
+    wait_for_catalog(server, 3);
+    assert!(refusal(server, &route, &foreign).contains("which has services."));
+}
+
+#[test]
+fn the_last_management_token_is_lost_only_if_that_is_accepted() {
+    let without_acls = Group::formed(1, &[]);
+    let without_tokens = without_acls[0].get_until_ok("/v1/snapshot").body;
+    let group = acl::guarded(1, json!({}));
+    let server = &group[0];
+    // The leader creates the configured token again.
+    server.put_ok(&with("/v1/snapshot", ROOT), &without_tokens);
+    server.get_until_ok(&with("/v1/acl/tokens", ROOT));
+
+    acl::policy(server, "admin", r#"acl = "write""#);
+    let role = json!({"Name": "admin", "Policies": [{"Name": "admin"}]});
+    server.put_ok(&with("/v1/acl/role", ROOT), role.to_string());
+    let admin = acl::token(server, json!({"Roles": [{"Name": "admin"}]}));
+    let admin = admin["SecretID"].as_str().unwrap();
+    let initial = format!("/v1/acl/token/{}", acl::accessor(server, ROOT));
+    assert!(acl::delete(server, &initial, admin).is_true());
+    let route = with("/v1/snapshot", admin);
+    let own = server.get_until_ok(&route).body;
+    server.put_ok(&route, &own);
+
+    let accepting = |losses| with(&format!("/v1/snapshot?accept-loss={losses}"), admin);
+    let demoted = repacked(&own, |_, state| {
+        let rule = br#"acl = "write""#;
+        let mut places = (0..state.len()).filter(|at| state[*at..].starts_with(rule));
+        let at = places.rfind(|at| state[at - 1] != b'\n').unwrap();
+        state[at..at + rule.len()].copy_from_slice(br#"acl = "read" "#);
+    });
+    for archive in [&without_tokens, &demoted] {
+        let why = refusal(server, &accepting("keys,rows,tokens"), archive);
+        assert!(why.contains("nobody could manage this cluster"), "{why}");
+    }
+    server.put_ok(&accepting("keys,management"), &without_tokens);
+    assert_eq!(acl::get(server, "/v1/acl/tokens", admin).status, 403);
 }

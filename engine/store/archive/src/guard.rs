@@ -12,28 +12,33 @@ use crate::container::Meta;
 
 /// The parameter of the route, and the flag of the command, that accept losses.
 pub const ACCEPT_LOSS: &str = "accept-loss";
+/// The name of a snapshot agent's session, which a cluster without data has too.
+pub const SNAPSHOT_SESSION: &str = "Snapshot agent";
 /// Most tokens that a refusal names.
 const NAMED_TOKENS_MAX: usize = 5;
 
 /// A loss that a caller must accept by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossKind {
-    /// The archive is of another cluster, and this one has keys.
+    /// The archive is of another cluster, and users have written keys or other data to this one.
     Keys,
     /// The restore would leave out rows of the archive.
     Rows,
     /// The archive is this cluster's, and has tokens that were deleted since.
     Tokens,
+    /// ACLs are on, and no token could manage them afterwards.
+    Management,
 }
 
 impl LossKind {
-    const ALL: [Self; 3] = [Self::Keys, Self::Rows, Self::Tokens];
+    const ALL: [Self; 4] = [Self::Keys, Self::Rows, Self::Tokens, Self::Management];
 
     fn name(self) -> &'static str {
         match self {
             Self::Keys => "keys",
             Self::Rows => "rows",
             Self::Tokens => "tokens",
+            Self::Management => "management",
         }
     }
 
@@ -45,7 +50,7 @@ impl LossKind {
         let parse = |name: &str| {
             let found = Self::ALL.into_iter().find(|kind| kind.name() == name);
             found.ok_or_else(|| {
-                format!("Invalid {ACCEPT_LOSS} {name:?}: give keys, rows or tokens, with commas between them")
+                format!("Invalid {ACCEPT_LOSS} {name:?}: give keys, rows, tokens or management, with commas between them")
             })
         };
         text.split(',').map(parse).collect()
@@ -94,8 +99,10 @@ pub struct Comparison {
     pub cluster: Meta,
     /// The notes on the rows that the restore would leave out.
     pub left_out: Vec<String>,
-    /// Whether the cluster has keys.
-    pub has_keys: bool,
+    /// A kind of data that users have written to the cluster, such as "keys".
+    pub user_data: Option<&'static str>,
+    /// Whether the cluster enforces ACLs, and would have no token with `acl = "write"`.
+    pub loses_management: bool,
     /// The archive's tokens that the cluster lacks.
     pub absent_tokens: Tokens,
     /// Whether the cluster replicates its global tokens, which a restore then leaves as they are.
@@ -133,18 +140,24 @@ impl Comparison {
 
     fn loss(&self, kind: LossKind) -> Option<String> {
         match kind {
-            LossKind::Keys => self.erased_keys(),
+            LossKind::Keys => self.erased_data(),
             LossKind::Rows if self.left_out.is_empty() => None,
             LossKind::Rows => Some(format!(
                 "rows of the archive would be left out: {}",
                 self.left_out.join(", ")
             )),
             LossKind::Tokens => self.revived_tokens(),
+            LossKind::Management => self.loses_management.then(|| {
+                "the archive has no valid token with acl = \"write\", so nobody could manage this cluster until its \
+                 ACL bootstrap is reset"
+                    .to_owned()
+            }),
         }
     }
 
-    fn erased_keys(&self) -> Option<String> {
-        if !self.has_keys || self.archive.is_of_same_cluster(&self.cluster) {
+    fn erased_data(&self) -> Option<String> {
+        let kind = self.user_data?;
+        if self.archive.is_of_same_cluster(&self.cluster) {
             return None;
         }
         let sign = match &self.archive.cluster_id {
@@ -152,7 +165,7 @@ impl Comparison {
             None => "it names none of these servers".to_owned(),
         };
         Some(format!(
-            "the archive is of another cluster ({sign}), and would replace all keys of this one"
+            "the archive is of another cluster ({sign}), and would replace all data of this one, which has {kind}"
         ))
     }
 
@@ -212,7 +225,7 @@ mod tests {
         Comparison {
             archive,
             cluster: meta(Some("own"), "s", 50),
-            has_keys: true,
+            user_data: Some("keys"),
             absent_tokens,
             now_ns: NOW_NS,
             ..Comparison::default()
@@ -236,7 +249,7 @@ mod tests {
         ] {
             let mut found = comparison(meta(cluster, server, index), false, 0);
             assert_eq!(losses(&found), expected, "{cluster:?} {server} {index}");
-            found.has_keys = false;
+            found.user_data = None;
             found.absent_tokens.remove("hidden");
             assert_eq!(found.check(&[]), Ok(()));
         }
@@ -272,6 +285,13 @@ mod tests {
         assert!(refusal.contains("-accept-loss=keys,rows "), "{refusal}");
         assert!(check("rows").unwrap_err().contains("another cluster"));
         assert_eq!(check("rows,keys"), Ok(()));
+        let locked_out = Comparison {
+            loses_management: true,
+            ..found.clone()
+        };
+        let refusal = locked_out.check(&LossKind::ALL[..3]).unwrap_err();
+        assert!(refusal.contains("-accept-loss=keys,rows,management "));
+        assert_eq!(locked_out.check(&LossKind::ALL), Ok(()));
         for text in ["", "all", "true", "keys,"] {
             assert!(LossKind::parse_list(text).is_err(), "{text}");
         }

@@ -30,6 +30,7 @@ mod read;
 mod rows;
 mod shapes;
 mod skip;
+pub mod summary;
 #[cfg(test)]
 mod tests;
 mod values;

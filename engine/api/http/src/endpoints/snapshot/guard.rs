@@ -4,21 +4,27 @@
 
 use std::mem;
 
-use bytes::Bytes;
 use curia_archive::{
     container::Meta,
     guard::{Comparison, LossKind, Tokens},
+    summary::Summary,
 };
 use curia_gateway::{
-    AnswerBody, Gateway, auth::unix_time_ns, json_elements::Elements, restores::replication_state,
+    Gateway,
+    auth::{accessor_of, ask, initial_management, unix_time_ns},
+    restores::replication_state,
 };
-use curia_membership::status::SNAPSHOT_LOCK_KEY;
-use curia_query::{AclQuery, RecordQuery, acl::View};
+use curia_query::{AclQuery, RecordQuery, acl::Duties};
 use http::StatusCode;
 use serde::Deserialize;
-use wire::{Index, Query, QueryBody, ReadMode, ShardId, Wait};
+use wire::{ReadMode, ShardId};
 
-use super::{about, spool::Staged, steps::index_of};
+use super::{
+    about,
+    spool::Staged,
+    steps::index_of,
+    user_data::{UserData, all_tokens, any_slice},
+};
 use crate::error::HttpError;
 
 /// What an archive is compared by, and the losses that the caller accepts.
@@ -26,6 +32,7 @@ pub(super) struct Guard {
     meta: Meta,
     left_out: Vec<String>,
     tokens: Tokens,
+    summary: Summary,
     accepted: Vec<LossKind>,
 }
 
@@ -35,6 +42,7 @@ impl Guard {
             meta: staged.meta.clone(),
             left_out: mem::take(&mut staged.left_out),
             tokens: mem::take(&mut staged.tokens),
+            summary: mem::take(&mut staged.summary),
             accepted,
         }
     }
@@ -53,44 +61,59 @@ impl Guard {
             // No archive of this cluster has an index above the sum.
             comparison.cluster.index += index_of(gateway, shard).await?.0;
         }
-        comparison.has_keys = !is_ours && has_keys(gateway).await?;
-        if is_ours && !self.tokens.is_empty() {
-            comparison.absent_tokens = absent_tokens(gateway, self.tokens.clone()).await?;
+        if !is_ours {
+            comparison.user_data = UserData::find(&UserData::ALL, gateway, &self.summary).await?;
+        }
+        let may_revive = is_ours && !self.tokens.is_empty();
+        let may_lock_out =
+            gateway.info().has_acls() && self.summary.managed_until_ns <= comparison.now_ns;
+        if may_revive || may_lock_out {
             let state = replication_state(gateway.server()?, ShardId(0)).await?;
             comparison.replicates_tokens = state.source.is_some_and(|source| source.acls);
+        }
+        if may_revive {
+            comparison.absent_tokens = absent_tokens(gateway, self.tokens.clone()).await?;
+        }
+        if may_lock_out && !comparison.replicates_tokens {
+            comparison.loses_management = !self.gets_initial_token(gateway).await?;
         }
         let checked = comparison.check(&self.accepted);
         checked.map_err(|why| HttpError::new(StatusCode::CONFLICT, why))
     }
-}
 
-async fn read<G: Gateway>(gateway: &G, body: QueryBody) -> Result<AnswerBody<G::Rows>, HttpError> {
-    let query = Query {
-        mode: ReadMode::Default,
-        min_index: Index(0),
-        wait: Wait::default(),
-        body,
-    };
-    Ok(gateway.read(query).await?.body)
-}
-
-/// The lock of the snapshot agents does not count: they write it into an empty cluster too.
-async fn has_keys<G: Gateway>(gateway: &G) -> Result<bool, HttpError> {
-    let first_two = QueryBody::KvKeys {
-        prefix: Bytes::new(),
-        separator: Bytes::new(),
-        start_after: Bytes::new(),
-        limit: 2,
-    };
-    let AnswerBody::Keys(mut keys) = read(gateway, first_two).await? else {
-        return Err(HttpError::internal("internal error: a shard sent no keys"));
-    };
-    while let Some(names) = keys.next().await? {
-        if names.iter().any(|name| name != SNAPSHOT_LOCK_KEY) {
-            return Ok(true);
+    /// Whether the leader would create the token of `acl.tokens.initial_management` after the restore.
+    async fn gets_initial_token<G: Gateway>(&self, gateway: &G) -> Result<bool, HttpError> {
+        let info = gateway.info();
+        let secret = initial_management(&info.acl);
+        if secret.is_empty() || self.summary.bars_initial_token {
+            return Ok(false);
         }
+        let question = RecordQuery::from(AclQuery::Duties {
+            now_ns: 0,
+            initial_management: secret.to_owned(),
+        });
+        // A token that is neither due nor there was deleted for good.
+        let duties: Duties = ask(gateway, ReadMode::Default, &question).await?;
+        Ok(duties.management
+            || accessor_of(gateway, ReadMode::Default, secret)
+                .await?
+                .is_some())
     }
-    Ok(false)
+}
+
+/// A note on data that the switch from Consul would discard, and not refuse to. Its preparation creates tokens and
+/// policies, so those do not count.
+pub(super) async fn discarded_by_switch<G: Gateway>(
+    gateway: &G,
+    archive: &Summary,
+) -> Result<Option<String>, HttpError> {
+    let kinds = [
+        UserData::ConfigEntries,
+        UserData::Roles,
+        UserData::AuthMethods,
+    ];
+    let found = UserData::find(&kinds, gateway, archive).await?;
+    Ok(found.map(|kind| format!("curia's cluster has {kind}, which a switch would discard")))
 }
 
 /// Those of `tokens` that the cluster lacks.
@@ -100,25 +123,12 @@ async fn absent_tokens<G: Gateway>(gateway: &G, mut tokens: Tokens) -> Result<To
         #[serde(rename = "SecretID")]
         secret: String,
     }
-    let all = RecordQuery::from(AclQuery::Tokens {
-        policy: String::new(),
-        role: String::new(),
-        auth_method: String::new(),
-        service: String::new(),
-        view: View::default(),
-    });
-    let answer = read(gateway, QueryBody::Record(all.encode())).await?;
-    let AnswerBody::Document(text) = answer else {
-        return Err(HttpError::internal(
-            "internal error: a shard sent no tokens",
-        ));
-    };
-    let mut list = Elements::of(text);
-    while let Some(slice) = list.next().await? {
-        let slice = serde_json::from_slice::<Vec<Listed>>(&slice);
-        for listed in slice.map_err(|error| HttpError::internal(error.to_string()))? {
+    let has_found_all = |slice: Vec<Listed>| {
+        for listed in slice {
             tokens.remove(&listed.secret);
         }
-    }
+        tokens.is_empty()
+    };
+    any_slice(gateway, all_tokens(0), has_found_all).await?;
     Ok(tokens)
 }

@@ -16,6 +16,7 @@ mod guard;
 mod spool;
 mod steps;
 mod unpacking;
+mod user_data;
 pub(super) mod warnings;
 
 use std::{io, mem, path::PathBuf};
@@ -25,12 +26,16 @@ use curia_archive::{
     ConvertError,
     container::{Configuration, Meta, Server},
     guard::{ACCEPT_LOSS, LossKind},
+    summary::AclSettings,
 };
 use curia_budget::Budget;
 use curia_fsm::restore::piecewise::RESTORED_INDEX_MAX;
 use curia_gateway::{
-    AnswerBody, Gateway, ServerRequests, auth::unix_time_ns, json_stream::JsonStream,
-    metrics::Counted, watermark::position,
+    AnswerBody, Gateway, ServerRequests,
+    auth::{initial_management, unix_time_ns},
+    json_stream::JsonStream,
+    metrics::Counted,
+    watermark::position,
 };
 use curia_io::random::random_uuid;
 use curia_query::RecordQuery;
@@ -261,13 +266,22 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
     let spool = taken_in(&mut call, &workshop, bytes_max).await?;
     let memory_bytes_max = call.context.limits().restore_memory_bytes_max as u64;
     let feature_level = steps::feature_level(&call.context.gateway).await?;
+    let info = call.context.gateway.info();
     let target = Target {
         feature_level,
-        placement: call.context.gateway.info().placement(),
+        placement: info.placement(),
+        acl: AclSettings {
+            initial_management: initial_management(&info.acl).to_owned(),
+            datacenter: info.datacenter,
+        },
     };
     let read = workshop.run(move || unpacked(spool, bytes_max as u64, memory_bytes_max, target));
     let mut staged = read.await.map_err(not_read)??;
-    // A migration needs a cluster without keys, and its rehearsal reports the rows that are left out.
+    // A migration needs a cluster without keys, and its rehearsal reports the other losses.
+    if purpose == Purpose::Rehearsal {
+        let discarded = guard::discarded_by_switch(&call.context.gateway, &staged.summary).await?;
+        staged.notes.extend(discarded);
+    }
     let guard = (purpose == Purpose::Restore)
         .then(|| Guard::new(&mut staged, accepted.unwrap_or_default()));
     if let Some(guard) = &guard {

@@ -25,7 +25,10 @@ use std::{
 
 use bytes::Bytes;
 use curia_archive::{
-    ConvertError, GossipSessions, Held, container, container::Meta, guard::Tokens,
+    ConvertError, GossipSessions, Held, container,
+    container::Meta,
+    guard::Tokens,
+    summary::{AclSettings, Summary},
 };
 use curia_budget::{Budget, Kind};
 use curia_fsm::{Feature, restore::piecewise::Rehearsal};
@@ -40,6 +43,7 @@ use super::unpacking::read_rows;
 pub struct Target {
     pub feature_level: u32,
     pub placement: Placement,
+    pub acl: AclSettings,
 }
 
 /// Bytes of a file that are read or written at a time.
@@ -321,6 +325,7 @@ impl Spool {
             routine_notes: converted.routine_notes,
             left_out: converted.left_out,
             tokens: converted.tokens,
+            summary: Summary::new(rehearsal.tables(), &target.acl),
             sessions: converted.sessions,
             records_bytes,
             records_memory_bytes,
@@ -374,6 +379,8 @@ pub struct Staged {
     pub left_out: Vec<String>,
     /// Its ACL tokens.
     pub tokens: Tokens,
+    /// What else it is compared with the cluster by.
+    pub summary: Summary,
     /// Its sessions that the restore may end.
     pub sessions: GossipSessions,
     /// The index that each shard must exceed after the restore.

@@ -24,9 +24,10 @@ use crate::{
 ///
 /// A restore changes nothing if it has one of these losses, unless -accept-loss names it:
 ///
-///   keys     The snapshot is of another cluster, and this one has keys.
-///   rows     Rows would be left out, other than those of the mesh, peering and coordinates.
-///   tokens   The snapshot is of this cluster, and has ACL tokens that were deleted since.
+///   keys        The snapshot is of another cluster, and this one has keys or other data.
+///   rows        Rows would be left out, other than those of the mesh, peering and coordinates.
+///   tokens      The snapshot is of this cluster, and has ACL tokens that were deleted since.
+///   management  ACLs are enabled, and no token with acl:write would be left.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Restore {
@@ -36,7 +37,7 @@ pub(crate) struct Restore {
     /// Time for which the snapshot's nodes are not failed unless their agents have attached, such as 30m
     #[arg(long, value_name = "DURATION")]
     grace: Option<String>,
-    /// Comma-separated losses to accept: keys, rows, tokens
+    /// Comma-separated losses to accept: keys, rows, tokens, management
     #[arg(long, value_name = "LIST")]
     accept_loss: Option<String>,
     #[command(flatten)]

@@ -177,6 +177,11 @@ impl Rehearsal {
         Ok(self.staged.memory().live)
     }
 
+    /// The loaded records.
+    pub fn tables(&self) -> &Tables {
+        self.staged.tables()
+    }
+
     /// The loaded sessions, as [rows](stage_session) for the shards other than 0.
     pub fn session_rows(&self) -> Vec<u8> {
         let mut bytes = Vec::new();

@@ -196,8 +196,8 @@ impl Daemon {
             session_ttl,
             ..
         } = &self.election;
-        let candidate = match Candidate::start(client, "Snapshot agent", key, *session_ttl, notify)
-        {
+        let name = curia_archive::guard::SNAPSHOT_SESSION;
+        let candidate = match Candidate::start(client, name, key, *session_ttl, notify) {
             Ok(candidate) => candidate,
             Err(CliError(why)) => return End::Because(why),
         };
