@@ -110,6 +110,56 @@ fn a_server_on_a_copy_waits_for_the_voter_that_has_its_forgotten_write() {
 }
 
 #[test]
+fn a_backup_that_is_written_over_the_files_is_noticed() {
+    const NOTICED: &str = "the data directory is a copy";
+    let mut group = Group::healthy(3, &[]);
+    let origin = |data: &Path| fs::read(data.join("origin-0")).unwrap();
+    let backups = [0, 1, 2].map(|at| group.home().join(format!("backup-{at}")));
+    let write_back = |at: usize, server: &Server| copy(&backups[at].join("."), &server.data);
+    let back_up = |at: usize, server: &mut Server| {
+        server.pause();
+        copy(&server.data, &backups[at]);
+        server.signal(libc::SIGCONT);
+    };
+
+    // After a clean stop.
+    back_up(0, &mut group[0]);
+    group[0].stop();
+    write_back(0, &group[0]);
+
+    // After a crash, and before a clean stop.
+    for at in [1, 2] {
+        back_up(at, &mut group[at]);
+    }
+    for at in [1, 2] {
+        wait_for("a new origin", || {
+            check(origin(&group[at].data) != origin(&backups[at]), String::new)
+        });
+    }
+    group[1].kill();
+    write_back(1, &group[1]);
+    fs::write(group[2].data.join("origin-0"), origin(&backups[2])).unwrap();
+    group[2].stop();
+
+    for server in &mut group.servers {
+        server.start();
+        server.wait_for_log(NOTICED);
+    }
+}
+
+#[test]
+fn a_server_that_cannot_renew_its_origin_fails() {
+    let mut group = Group::formed(1, &[]);
+    let obstacle = group[0].data.join("origin-0.tmp");
+    wait_for("an obstacle", || {
+        fs::create_dir(&obstacle).map_err(|error| error.to_string())
+    });
+    group[0].signal(libc::SIGTERM);
+    assert!(!group[0].wait_for_exit().success());
+    refuses_to_run(&mut group[0], "needs that file to notice a copy");
+}
+
+#[test]
 fn a_cluster_whose_directories_were_all_copied_elects_a_leader() {
     let (mut group, mut written) = (Group::healthy(3, &[]), Written::default());
     written.add(&group[0], 3);

@@ -122,7 +122,7 @@ impl Executor {
             stopping: &self.stopping,
             open_port: &open_port,
         };
-        let (core, devices) = opened
+        let (core, devices, origin) = opened
             .into_core(&self.config, &self.place, system, restarted, &reach)
             .await?;
         if is_first {
@@ -147,6 +147,8 @@ impl Executor {
                 .detach();
         }
         curia_runtime::spawn_local(shard_0_role::pass_on(Rc::clone(&self.event_loop))).detach();
+        let renewals = origin.keep(Rc::clone(&self.event_loop), self.stopping.clone());
+        let renewals = curia_runtime::spawn_local(renewals);
         event_loop::run(
             Rc::clone(&self.event_loop),
             core,
@@ -156,6 +158,9 @@ impl Executor {
         )
         .await?;
         self.waiters_answered().await;
+        if self.stopping.is_set() {
+            renewals.await?;
+        }
         Ok(())
     }
 }

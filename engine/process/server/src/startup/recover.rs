@@ -35,7 +35,10 @@ use curia_state::{locality, records::catalog::SILENCE_NS_MAX};
 use curia_wal::{Log, LogConfig, LogIdentity, Recovered};
 use wire::{PeerSet, ServerId, ShardId};
 
-use super::error::{Cause, Context, StartError};
+use super::{
+    copied::Origin,
+    error::{Cause, Context, StartError},
+};
 
 /// Length of a raft tick with multiplier 1, the longest that a lease is counted in.
 const TICK: Duration = Duration::from_nanos(LEASE_TICK_NS_MAX);
@@ -201,7 +204,7 @@ impl Opened {
         system: &PeerSet,
         restarted: bool,
         reach: &RepairTransport<'_>,
-    ) -> Result<(Core, RealDevices), StartError> {
+    ) -> Result<(Core, RealDevices, Origin), StartError> {
         let id = place.identity.server_id();
         let images_path = place.images_path();
         let snapshots = Dir::open(&images_path).context(images_path.display())?;
@@ -274,8 +277,7 @@ impl Opened {
         for shard in members.values_mut() {
             shard.set_start_time(unix_time());
         }
-        let origin = origin::path(&place.path, self.index);
-        super::copied::check(origin, &mut members, reach.event_loop);
+        let origin = Origin::check(origin::path(&place.path, self.index), &mut members)?;
         // Its ticks are then due just when the event loop wakes.
         let begun_ns = timer::aligned_ns(boottime_ns(), tick(config));
         let mut core = Core::new(core_config, log, members, begun_ns);
@@ -285,7 +287,7 @@ impl Opened {
         start_maintenance(&mut core, &config.log.maintenance);
         place.memory.apply(&mut core, system.shards);
         space.watch(reach.event_loop);
-        Ok((core, devices))
+        Ok((core, devices, origin))
     }
 }
 
