@@ -280,6 +280,23 @@ fn the_wildcard_address_works_on_a_host_without_ipv6() {
 }
 
 #[test]
+fn a_server_with_any_port_beyond_loopback_refuses_tmpfs() {
+    let (dir, data) = (dir(), TempDir::new_in("/dev/shm").unwrap());
+    for port in ["http", "dns"] {
+        let config = json!({
+            "server": true, "bootstrap": true, "data_dir": data.path(), "bind_addr": "127.0.0.1",
+            "addresses": {port: "0.0.0.0"},
+        });
+        let file = write(dir.path(), "server.json", config);
+        let (code, out, err) = code_and_output(&curia(&["validate", file.to_str().unwrap()]));
+        assert!(
+            code == Some(1) && err.contains("is on tmpfs"),
+            "{port}: {out}{err}"
+        );
+    }
+}
+
+#[test]
 fn a_data_directory_on_tmpfs_gets_one_warning() {
     let (dir, data) = (dir(), TempDir::new_in("/dev/shm").unwrap());
     let (agent, _) = server(dir.path(), data.path(), &["-bootstrap"], |_| {});

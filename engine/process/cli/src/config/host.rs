@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use curia_config::{
-    AgentConfig, DataDir,
+    AgentConfig, DataDir, HttpAddress,
     options::{IoBackend, MaintenanceOptions},
 };
 use curia_runtime::executor::Backend;
@@ -28,8 +28,7 @@ pub(super) fn check_durable(config: &AgentConfig) -> Result<(), ConfigError> {
     let DataDir::At(dir) = &config.data_dir else {
         return Ok(());
     };
-    let is_local = config.server_bind.ip().to_canonical().is_loopback();
-    if config.is_client || is_local || config.security.insecure.volatile_data_dir {
+    if config.is_client || is_local(config) || config.security.insecure.volatile_data_dir {
         return Ok(());
     }
     // The directory may not exist yet.
@@ -46,6 +45,21 @@ pub(super) fn check_durable(config: &AgentConfig) -> Result<(), ConfigError> {
         ))),
         None => Ok(()),
     }
+}
+
+/// Whether all ports of the agent are on loopback.
+fn is_local(config: &AgentConfig) -> bool {
+    let http = config
+        .http_addresses
+        .iter()
+        .filter_map(|address| match address {
+            HttpAddress::Tcp(address) => Some(address),
+            HttpAddress::Unix(_) => None,
+        });
+    http.chain(&config.security.https_addresses)
+        .chain(&config.dns.addresses)
+        .chain([&config.server_bind])
+        .all(|address| address.ip().to_canonical().is_loopback())
 }
 
 pub(super) fn maintenance(layer: &Layer, out: &mut Findings) -> MaintenanceOptions {
