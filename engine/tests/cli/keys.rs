@@ -71,9 +71,30 @@ fn ttls_survive_an_export_and_a_restore_of_keys() {
         dev.run(&["kv", "restore", &archive, prefix]).has(0, "");
     }
     assert_eq!(keys.map(|key| hours_left(&mut dev, key)), [Some(3); 3]);
+    let restore = ["kv", "restore", "-overwrite", "-all", &archive];
+    dev.run(&restore).has(0, "3 equal");
+    for line in ["expire a/1 0", "expire a/2 10m", "expire b/1 9h"] {
+        kv(&dev, line).has(0, "");
+    }
+    dev.run(&restore).has(0, "3 overwritten");
+    assert_eq!(keys.map(|key| hours_left(&mut dev, key)), [Some(3); 3]);
     kv(&dev, "get -detailed a/1").has(0, "TTL              3h");
     let import = ["kv", "import", r#"[{"key": "c", "ttl": "0s"}]"#];
     dev.run(&import).has(1, "is not a duration");
+}
+
+#[test]
+fn a_restore_of_keys_removes_a_later_ttl() {
+    let mut dev = Dev::start();
+    kv(&dev, "put k v").has(0, "");
+    let archive = dev.dir().join("keys.snap").display().to_string();
+    dev.run(&["snapshot", "save", &archive]).has(0, "");
+    kv(&dev, "expire k 5h").has(0, "");
+    dev.run(&["kv", "restore", &archive, "k"])
+        .has(0, "1 differing");
+    dev.run(&["kv", "restore", "-overwrite", &archive, "k"])
+        .has(0, "1 overwritten");
+    assert_eq!(hours_left(&mut dev, "k"), None);
 }
 
 #[test]

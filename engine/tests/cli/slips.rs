@@ -90,6 +90,77 @@ fn a_put_without_data_erases_no_value() {
 }
 
 #[test]
+fn the_output_of_a_failed_program_erases_no_value() {
+    let dev = Dev::start();
+    let session = dev.run(&["session", "create"]).out;
+    let session = format!("-session={}", session.trim());
+    dev.run(&["kv", "put", "-acquire", "-flags=7", &session, "k", "old"])
+        .has(0, "acquired");
+    for flags in ["", "-ttl=1h", "-base64", &format!("-release {session}")] {
+        run_script(&dev, &format!("false | curia kv put {flags} k -"))
+            .has(1, "Standard input is empty");
+    }
+    run_script(&dev, "false >empty; curia kv put k @empty").has(1, "File empty is empty");
+    run_script(&dev, "echo | curia kv put -base64 k -").has(1, "was kept");
+    dev.run(&["kv", "put", "-release", &session, "k"])
+        .has(0, "released");
+    dev.run(&["kv", "export", "k"]).has(0, r#""flags": 7"#);
+    assert_eq!(dev.value("k").unwrap(), "old");
+    run_script(&dev, "curia kv put new @empty && true | curia kv put new -").has(0, "Success");
+}
+
+#[test]
+fn a_restore_writes_siblings_only_when_told() {
+    let dev = Dev::start();
+    let keys = [
+        "app-billing/a",
+        "app/db",
+        "app/db_password",
+        "web/a",
+        "website",
+    ];
+    let put_all = |keys: &[&str], value: &str| {
+        for key in keys {
+            dev.run(&["kv", "put", key, value]).has(0, "Success");
+        }
+    };
+    put_all(&keys, "old");
+    put_all(&["//web/a", "zoos"], "old");
+    run_script(&dev, "curia snapshot save a.snap").has(0, "Saved");
+    put_all(&keys[..4], "new");
+    put_all(&["zoo/a"], "new");
+    dev.run(&["kv", "delete", "zoos"]).has(0, "Success");
+    let restore = |words: &str| run_script(&dev, &format!("curia kv restore {words}"));
+    for (words, why) in [
+        ("-overwrite a.snap app", r#"also matches "app-billing/a""#),
+        (
+            "-overwrite a.snap app/db",
+            r#"also matches "app/db_password""#,
+        ),
+        ("a.snap zoo", r#"also matches "zoos""#),
+        ("-overwrite a.snap /web/", r#"write "//web/""#),
+    ] {
+        restore(words).has(1, why);
+    }
+    assert!(keys[..4].iter().all(|key| dev.value(key).unwrap() == "new"));
+    restore("-overwrite a.snap web").has(0, "1 overwritten");
+    restore("-overwrite a.snap app-").has(0, "1 overwritten");
+    restore("-overwrite -prefix a.snap app/db").has(0, "2 overwritten");
+}
+
+#[test]
+fn a_flag_beside_the_file_of_a_service_is_not_ignored() {
+    let dev = Dev::start();
+    for flag in ["-id=second", "-port=81", "-tag=a"] {
+        dev.run_with(
+            r#"service { name = "web" }"#,
+            &["services", "register", flag, "-"],
+        )
+        .has(1, "put it into the file");
+    }
+}
+
+#[test]
 fn a_first_slash_is_dropped_only_if_no_key_has_it() {
     let mut dev = Dev::start();
     let set = |key| json!({"KV": {"Verb": "set", "Key": key, "Value": "eA=="}});
@@ -136,7 +207,7 @@ fn a_folder_without_recurse_is_not_taken_for_a_key() {
 }
 
 #[test]
-fn a_file_without_rules_does_not_empty_a_policy() {
+fn an_empty_file_or_a_wrong_id_leaves_a_policy_and_a_role() {
     let dev = Dev::start_with_acls();
     let root = dev.run(&["acl", "bootstrap", "-format=json"]);
     let root: Value = serde_json::from_str(&root.out).unwrap();
@@ -154,6 +225,28 @@ fn a_file_without_rules_does_not_empty_a_policy() {
     policy("read", "-meta", "").has(0, rules);
     policy("update", "-rules={}", "").has(0, "Rules:");
     policy("update", "-rules=-", "").has(0, "Rules:");
+
+    let role = |verb: &str, flag: &str, input: &str| {
+        dev.run_with(input, &["acl", "role", verb, &token, "-name=r", flag])
+    };
+    role("create", "-templated-policy=builtin/dns", "").has(0, "builtin/dns");
+    let replace = "-replace-templated-policy-file=-";
+    role("update", replace, "").has(1, "has no templated policy");
+    assert!(!role("update", replace, "{}").out.contains("builtin/dns"));
+
+    let other = dev.run(&[
+        "acl",
+        "policy",
+        "create",
+        &token,
+        "-name=other",
+        "-format=json",
+    ]);
+    let other: Value = serde_json::from_str(&other.out).unwrap();
+    let other = format!("-id={}", other["ID"].as_str().unwrap());
+    policy("delete", &other, "").has(1, r#"its name is "other", not "p""#);
+    dev.run(&["acl", "policy", "delete", &token, &other, "-name=other"])
+        .has(0, "deleted");
 }
 
 #[test]

@@ -125,10 +125,11 @@ const DANGEROUS: &[(&str, &str, &str)] = &[
 ];
 
 /// The last words of the commands that remove data, members or ACLs, or replace many keys.
-const DESTRUCTIVE: [&str; 10] = [
+const DESTRUCTIVE: [&str; 11] = [
     "delete",
     "deregister",
     "destroy",
+    "expire",
     "force-leave",
     "import",
     "leave",
@@ -186,6 +187,7 @@ mod tests {
     fn each_dangerous_flag_exists_and_is_refused_when_empty() {
         let connections = [
             ("kv delete", "http-addr", "leave it out"),
+            ("kv expire", "http-addr", "leave it out"),
             ("snapshot restore", "datacenter", "leave it out"),
         ];
         for (start, name, remedy) in DANGEROUS.iter().chain(&connections) {

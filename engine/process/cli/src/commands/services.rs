@@ -116,7 +116,14 @@ fn register(flags: &ServicesRegister) -> Result<(), CliError> {
                 "Service registration requires at least one argument or flags.".into(),
             ));
         }
-        ("", files) => definitions(files)?.iter().map(brief).collect(),
+        ("", files) => {
+            if let Some(flag) = flag_of_definition(flags) {
+                return Err(CliError(format!(
+                    "Service registration with a file cannot apply -{flag}: put it into the file, or give -name and no file"
+                )));
+            }
+            definitions(files)?.iter().map(brief).collect()
+        }
         (_, []) => vec![from_flags(flags)?],
         _ => {
             return Err(CliError(
@@ -144,6 +151,29 @@ fn register(flags: &ServicesRegister) -> Result<(), CliError> {
         say(format!("Registered service: {name}"))?;
     }
     Ok(())
+}
+
+/// The first given flag, other than `-name`, that defines a part of a service.
+fn flag_of_definition(flags: &ServicesRegister) -> Option<&'static str> {
+    let parts = [
+        ("id", !flags.id.is_empty()),
+        (
+            "address",
+            flags.address.as_ref().is_some_and(|text| !text.is_empty()),
+        ),
+        ("port", flags.port.is_some()),
+        (
+            "socket",
+            flags.socket.as_ref().is_some_and(|text| !text.is_empty()),
+        ),
+        ("tagged-address", !flags.tagged_address.is_empty()),
+        ("kind", !flags.kind.is_empty()),
+        ("tag", !flags.tag.is_empty()),
+        ("meta", !flags.meta.is_empty()),
+    ];
+    parts
+        .into_iter()
+        .find_map(|(flag, is_given)| is_given.then_some(flag))
 }
 
 /// A definition without what is as it would be anyway: servers refuse fields that are younger than they.

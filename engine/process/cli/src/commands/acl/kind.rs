@@ -183,6 +183,24 @@ impl Kind {
         }
     }
 
+    /// As [`Self::id_of`], and it refuses an id and a name of two different objects.
+    pub(super) fn id_to_delete(&self, client: &Client, which: &Which) -> Result<String, CliError> {
+        let id = self.id_of(client, which)?;
+        let name = which.name.as_deref().unwrap_or_default();
+        if which.id.is_empty() || name.is_empty() {
+            return Ok(id);
+        }
+        let found: Value = self.current(client, &id)?;
+        let stored = found["Name"].as_str().unwrap_or_default();
+        if !stored.eq_ignore_ascii_case(name) {
+            return Err(CliError(format!(
+                "Error deleting {} {id:?}: its name is {stored:?}, not {name:?}; give only one of -id and -name",
+                self.noun
+            )));
+        }
+        Ok(id)
+    }
+
     /// Shows all of them.
     pub(super) fn list<T: DeserializeOwned>(
         &self,

@@ -121,7 +121,7 @@ pub(super) fn run(command: &PolicyCommand) -> Result<(), CliError> {
         PolicyCommand::Create(flags) => create(flags),
         PolicyCommand::Update(flags) => update(flags),
         PolicyCommand::Delete(PolicyDelete { which, asked }) => {
-            POLICY.delete(asked, |client| POLICY.id_of(client, which))
+            POLICY.delete(asked, |client| POLICY.id_to_delete(client, which))
         }
     }
 }

@@ -109,7 +109,7 @@ pub(super) fn run(command: &RoleCommand) -> Result<(), CliError> {
         RoleCommand::Create(flags) => create(flags),
         RoleCommand::Update(flags) => update(flags),
         RoleCommand::Delete(RoleDelete { which, asked }) => {
-            ROLE.delete(asked, |client| ROLE.id_of(client, which))
+            ROLE.delete(asked, |client| ROLE.id_to_delete(client, which))
         }
     }
 }

@@ -68,6 +68,12 @@ impl UpdateTemplated {
         );
         let (name, file) = match (append, replace) {
             (given, (None, None)) => given,
+            ((None, None), (None, Some(file)))
+                if !held.is_empty() && self.variables.var.is_empty() =>
+            {
+                *held = replacement(file)?;
+                return Ok(());
+            }
             ((None, None), given) => {
                 held.clear();
                 given
@@ -83,6 +89,18 @@ impl UpdateTemplated {
         held.extend(self.variables.policies(name, file)?);
         Ok(())
     }
+}
+
+/// The policies of a file that replace others. A program that has failed leaves a file without any.
+fn replacement(file: &str) -> Result<Vec<TemplatedPolicy>, CliError> {
+    let text = document_file::text(file)?;
+    let policies = in_document(&text).context(format_args!("Failed to parse {file}"))?;
+    if policies.is_empty() && text.trim() != "{}" {
+        return Err(CliError(format!(
+            "Error: {file} has no templated policy, so nothing was changed; to remove all of them, give a file with {{}}"
+        )));
+    }
+    Ok(policies)
 }
 
 impl VariableFlags {

@@ -9,7 +9,11 @@ use std::{collections::HashMap, io::IsTerminal, time::Duration};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
 use curia_runtime::monitor::line::escape_controls;
-use curia_syntax::{go_compat::quote, hints::json_error, suggest::nearest};
+use curia_syntax::{
+    go_compat::quote,
+    hints::json_error,
+    suggest::{is_near_miss, nearest},
+};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Serialize, de::Error};
 use serde_json::{Map, Value, value::RawValue};
@@ -201,7 +205,10 @@ fn refuse_misspelt_fields(given: &Map<String, Value>) -> Result<(), String> {
             Value::String(_) => &["key", "value", "namespace", "partition"],
             _ => &["value"],
         };
-        if let Some(meant) = nearest(&lower, candidates.iter().copied().filter(lacks)) {
+        // Too many words are near so short a name as "ttl".
+        let is_ttl = is_near_miss(name, "ttl") || lower.starts_with("ttl");
+        let meant = nearest(&lower, candidates.iter().copied().filter(lacks));
+        if let Some(meant) = meant.or(is_ttl.then_some("ttl").filter(lacks)) {
             return Err(format!("unknown field {name:?} (did you mean {meant:?}?)"));
         }
         unknown_field = Some(name);
@@ -481,13 +488,15 @@ mod tests {
         for (fields, error) in [
             (r#""vaule":"eA==""#, r#""vaule" (did you mean "value"?)"#),
             (r#""Data":"eA==""#, r#""Data", and no "value""#),
+            (r#""value":"","tll":"1h""#, r#"(did you mean "ttl"?)"#),
+            (r#""value":"","ttl_seconds":60"#, r#"(did you mean "ttl"?)"#),
             (r#""value":"","flag":7"#, r#"(did you mean "flags"?)"#),
         ] {
             let CliError(reported) = read(fields).unwrap_err();
             assert!(reported.contains(error), "{reported}");
         }
         for fields in [
-            r#""value":"eA==","comment":"x","tags":["y"]"#,
+            r#""value":"eA==","comment":"x","tags":["y"],"url":"z""#,
             r#""Value":null,"comment":"x""#,
             r#""Session":"s","ModifyIndex":3"#,
         ] {

@@ -11,7 +11,7 @@ use crate::{
 };
 
 const FAILED: &str = "Error! Failed writing data";
-/// How often a put without DATA reads the key again after another client has changed it.
+/// How often a put without a value reads the key again after another client has changed it.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Writes a key.
@@ -34,9 +34,9 @@ pub(crate) struct KvPut {
     /// Modify index that -cas expects
     #[arg(long, value_name = "INDEX", default_value = "0")]
     modify_index: String,
-    /// Unsigned integer to store with the key, for the application's own use
-    #[arg(long, value_name = "N", default_value = "0")]
-    flags: String,
+    /// Unsigned integer to store with the key, for the application's own use [default: 0]
+    #[arg(long, value_name = "N")]
+    flags: Option<String>,
     /// Deletes the key after this time, from 1s to 8760h [default: remove its TTL]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
@@ -52,8 +52,8 @@ pub(crate) struct KvPut {
     /// ID of the session for -acquire and -release
     #[arg(long, value_name = "ID")]
     session: Option<String>,
-    /// The key and its value. DATA is text, @FILE, or - for standard input. Without DATA, only a key that
-    /// is missing or empty is written, and -release keeps the value
+    /// The key and its value. DATA is text, @FILE, or - for standard input. Only "" empties a key that has a
+    /// value; no DATA, an empty file and an empty input do not. Without DATA, -release keeps the value and flags
     #[arg(value_name = "KEY [DATA]", allow_hyphen_values = true)]
     args: Vec<String>,
     #[command(flatten)]
@@ -104,11 +104,9 @@ pub(super) fn run(flags: &KvPut) -> Result<(), CliError> {
     if index != 0 && !flags.cas {
         return fail("Cannot specify -modify-index without -cas");
     }
+    let given_flags = flags.flags.as_deref().map(|text| number("-flags", text));
+    let mut key_flags = given_flags.transpose()?;
     let mut query = Vec::new();
-    match number("-flags", &flags.flags)? {
-        0 => {}
-        flags => query.push(format!("flags={flags}")),
-    }
     let ttl = match (&flags.ttl, flags.keep_ttl) {
         (None, false) => None,
         _ if flags.acquire || flags.release => {
@@ -145,12 +143,20 @@ pub(super) fn run(flags: &KvPut) -> Result<(), CliError> {
         )
     };
     let client = Client::new(&flags.client)?;
-    let is_bare = flags.args.len() == 1;
+    let source = flags.args.get(1).map(String::as_str);
+    let mut refusal = data
+        .is_empty()
+        .then(|| refusal_to_empty(&key, source))
+        .flatten();
     let is_conditional = flags.cas || flags.acquire || flags.release;
-    if is_bare && flags.release {
-        data = current(&client, &key)?.bytes()?;
-    } else if is_bare && is_conditional {
-        index_of_empty(&client, &key)?;
+    if source.is_none() && flags.release {
+        let row = current(&client, &key)?;
+        data = row.bytes()?;
+        key_flags.get_or_insert(row.flags);
+        refusal = None;
+    }
+    if let Some(key_flags @ 1..) = key_flags {
+        query.push(format!("flags={key_flags}"));
     }
     let put = |query: &[String]| {
         let reply = match &ttl {
@@ -164,10 +170,15 @@ pub(super) fn run(flags: &KvPut) -> Result<(), CliError> {
         };
         reply.and_then(|reply| reply.took_effect()).context(FAILED)
     };
-    let written = if is_bare && !is_conditional {
-        put_empty(&client, &key, |cas| put(&[&query[..], &[cas]].concat()))?
-    } else {
-        put(&query)?
+    let written = match &refusal {
+        None => put(&query)?,
+        Some(refusal) if is_conditional => {
+            index_of_empty(&client, &key, refusal)?;
+            put(&query)?
+        }
+        Some(refusal) => put_empty(&client, &key, refusal, |cas| {
+            put(&[&query[..], &[cas]].concat())
+        })?,
     };
     if !written && (flags.acquire || flags.release) {
         let why = explain_refusal(&client, &key, flags.acquire);
@@ -176,28 +187,48 @@ pub(super) fn run(flags: &KvPut) -> Result<(), CliError> {
     report_outcome(written, &did, did_not)
 }
 
+/// Why empty data from the argument `source` may not replace a value; `None` if the caller has spelt it out. An empty
+/// file or input is what a program leaves that has failed.
+fn refusal_to_empty(key: &str, source: Option<&str>) -> Option<String> {
+    let (cause, remedy) = match source {
+        None => (
+            "Missing DATA argument".to_owned(),
+            "To store standard input, give - as DATA",
+        ),
+        Some("-") => (
+            "Standard input is empty".to_owned(),
+            "Check the command that writes to it",
+        ),
+        Some(text) => (
+            format!("File {} is empty", text.strip_prefix('@')?),
+            "Check the command that has written the file",
+        ),
+    };
+    Some(format!(
+        "{cause}: {key} has a value, which was kept. {remedy}; to store an empty value, give \"\""
+    ))
+}
+
 /// Writes an empty value, but over no other value, even one that is written meanwhile. `put` gets the parameter `cas`.
 fn put_empty(
     client: &Client,
     key: &str,
+    refusal: &str,
     put: impl Fn(String) -> Result<bool, CliError>,
 ) -> Result<bool, CliError> {
     for _ in 0..ATTEMPTS_MAX {
-        if put(format!("cas={}", index_of_empty(client, key)?))? {
+        if put(format!("cas={}", index_of_empty(client, key, refusal)?))? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// The modify index of a key that is missing or empty. A key with a value is an error.
-fn index_of_empty(client: &Client, key: &str) -> Result<u64, CliError> {
+/// The modify index of a key that is missing or empty. A key with a value gives the error `refusal`.
+fn index_of_empty(client: &Client, key: &str, refusal: &str) -> Result<u64, CliError> {
     let row = current(client, key)?;
     if !row.value.is_empty() {
-        return fail(format!(
-            "Missing DATA argument: {key} has a value, which was kept. To store standard input, give - as DATA; to \
-             store an empty value, give \"\""
-        ));
+        return fail(refusal);
     }
     Ok(row.modify_index)
 }

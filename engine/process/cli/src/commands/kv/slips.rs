@@ -1,4 +1,4 @@
-//! Finds the stored keys that an argument of `kv get` or `kv delete` may have meant.
+//! Finds the stored keys that an argument of `kv get`, `kv delete` or `kv restore` may have meant.
 //!
 //! Those are the keys in a folder of that name, and the keys that begin with a slash. The commands drop an
 //! argument's first slash, as Consul's do, but a transaction or an escaped path can store a key with one.
@@ -48,14 +48,18 @@ pub(super) fn outside_of_folder(client: &Client, key: &str) -> Result<Option<Str
     Ok(names.find(|name| name != key && *name != folder))
 }
 
-/// Whether `argument` has a first slash that the command drops, although it names a stored key with that slash.
-/// With `is_prefix`, any key that begins with it counts. Two slashes leave one, so they are never ambiguous.
+/// Whether `argument` has a first slash that the command drops. Two slashes leave one, so they are never ambiguous.
+pub(super) fn has_dropped_slash(argument: &str) -> bool {
+    argument.starts_with('/') && !argument.starts_with("//")
+}
+
+/// Whether `argument` names a stored key with its dropped slash. With `is_prefix`, any key that begins with it counts.
 pub(super) fn is_stored_with_slash(
     client: &Client,
     argument: &str,
     is_prefix: bool,
 ) -> Result<bool, CliError> {
-    if !argument.starts_with('/') || argument.starts_with("//") {
+    if !has_dropped_slash(argument) {
         return Ok(false);
     }
     let names = first_names(client, argument)?;

@@ -16,13 +16,16 @@ mod plan;
 mod source;
 mod write;
 
-use std::{fmt::Display, thread, time::Duration};
+use std::{cell::Cell, fmt::Display, thread, time::Duration};
 
 use clap::Args;
 use curia_syntax::go_compat::quote;
 
 use self::{plan::Plan, source::Source};
-use super::{fail, key_of};
+use super::{
+    fail, key_of,
+    slips::{Folder, has_dropped_slash},
+};
 use crate::{
     client::{Client, Reply, flags::ClientFlags},
     commands::snapshot::progress::Progress,
@@ -42,23 +45,27 @@ const FAILED_ATTEMPTS_MAX: u32 = 4;
 ///   curia kv restore -dry-run backup.snap app/
 ///   curia kv restore backup.snap app/
 ///   curia kv restore -overwrite backup.snap app/db/
-///   curia kv restore -overwrite -exact backup.snap app/db    # not app/db_password
+///   curia kv restore -overwrite -exact backup.snap app/db    # one key
+///   curia kv restore -prefix backup.snap app                 # also app-billing/ and apple
 ///
-/// It verifies the whole archive, prints its plan, and creates the missing keys with their values and
-/// flags. Keys that differ are named, and stay unless you give -overwrite. Nothing is deleted, and the
-/// keys of locks and semaphores are skipped. An interrupted restore can safely be run again.
+/// It verifies the whole archive, prints its plan, and creates the missing keys with their values,
+/// flags and TTLs. Keys that differ are named, and stay unless you give -overwrite. Nothing is deleted, and
+/// the keys of locks and semaphores are skipped. An interrupted restore can safely be run again.
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct KvRestore {
     /// Prints the plan with every key that would be written, and writes nothing
     #[arg(long)]
     dry_run: bool,
-    /// Also overwrites keys whose value or flags differ, unless they change meanwhile
+    /// Also overwrites keys whose value, flags or TTL differ, unless they change meanwhile
     #[arg(long)]
     overwrite: bool,
     /// Restores only the key that equals PREFIX
     #[arg(long)]
     exact: bool,
+    /// Also writes the keys that only begin like the folder or key that PREFIX names
+    #[arg(long, conflicts_with = "exact")]
+    prefix: bool,
     /// Restores all keys, and takes no PREFIX
     #[arg(long)]
     all: bool,
@@ -92,11 +99,24 @@ pub(super) fn run(flags: &KvRestore) -> Result<(), CliError> {
     }
     let client = Client::new(&flags.client)?;
     let progress = Progress::on_terminal();
-    let is_wanted = |key: &[u8]| {
+    let matches = |key: &[u8], prefix: &str| {
         key.strip_prefix(prefix.as_bytes())
             .is_some_and(|rest| rest.is_empty() || !flags.exact)
     };
+    let argument = flags.args.get(1).map_or("", String::as_str);
+    let (has_name, has_slash) = (Cell::new(false), Cell::new(false));
+    let is_wanted = |key: &[u8]| {
+        has_name.set(has_name.get() || is_named_by(key, &prefix));
+        has_slash.set(has_slash.get() || has_dropped_slash(argument) && matches(key, argument));
+        matches(key, &prefix)
+    };
     let source = Source::read(archive, &is_wanted, &progress)?;
+    if has_slash.get() {
+        return fail(format!(
+            "Nothing was written: the command drops a first slash, but the archive has {argument:?} with one. To \
+             restore that, write \"/{argument}\"; to restore {prefix:?}, leave out the slash"
+        ));
+    }
     progress.suspend(|| say(format!("Archive: {archive}, {}", source.origin())))?;
     let shown = quote(&prefix);
     let (what, title) = if flags.exact {
@@ -111,8 +131,19 @@ pub(super) fn run(flags: &KvRestore) -> Result<(), CliError> {
         ));
     }
 
-    let plan = Plan::make(&client, &source, &prefix, flags, &progress)
-        .context("Error! Nothing was written")?;
+    let unwritten = "Error! Nothing was written";
+    let may_be_slip = !(flags.all || flags.prefix || flags.exact || prefix.ends_with('/'));
+    let refuses_siblings = may_be_slip
+        && (has_name.get() || Folder::find(&client, &prefix).context(unwritten)?.is_some());
+    let plan = Plan::make(
+        &client,
+        &source,
+        &prefix,
+        refuses_siblings,
+        flags,
+        &progress,
+    )
+    .context(unwritten)?;
     let mut done = write::Done::default();
     if !flags.dry_run && plan.counts.create + plan.counts.overwrite > 0 {
         let writes = plan.writes(&source, &progress)?;
@@ -139,6 +170,11 @@ pub(super) fn run(flags: &KvRestore) -> Result<(), CliError> {
             "{title} {shown} is not fully restored: {done}, {failed} failed"
         )),
     }
+}
+
+/// Whether `key` is `name`, or is in the folder of that name.
+fn is_named_by(key: &[u8], name: &str) -> bool {
+    matches!(key.strip_prefix(name.as_bytes()), Some([] | [b'/', ..]))
 }
 
 /// A key in quotes, with escapes for what a terminal must not get.

@@ -4,6 +4,7 @@ use std::{
     fmt::Write as _,
     fs::File,
     io::{BufReader, BufWriter, Seek, Write as _},
+    time::Duration,
 };
 
 use curia_archive::keys::ArchivedKey;
@@ -12,26 +13,33 @@ use wire::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX};
 use super::{
     KvRestore,
     current::{Current, path_of},
-    quoted, report_failure,
+    is_named_by, quoted, report_failure,
     source::{Source, TEMPORARY, read_number, temporary_file},
 };
 use crate::{
     client::{Client, kv_row::Row},
     commands::{lock::RESERVED_FLAGS, snapshot::progress::Progress},
     error::{CliError, Context},
-    format::output::{note, write_out},
+    format::{
+        durations,
+        output::{note, write_out},
+    },
 };
 
 /// Stands in the plan for the index of a key that is not written.
 const NO_WRITE: u64 = u64::MAX;
 /// Lines that are gathered before they are printed, bytes.
 const LINES_BYTES_MAX: usize = 16 * 1024;
+/// By how much two TTLs may differ, for their rounding and for the servers' clocks.
+const TTL_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// A planned write.
 pub(super) struct Write {
     pub(super) row: ArchivedKey,
     /// The modify index that the key must have; 0 if it must be missing.
     pub(super) index: u64,
+    /// The time since the archive was saved.
+    pub(super) age: Duration,
 }
 
 enum Finding {
@@ -62,10 +70,12 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// With `refuses_siblings`, it fails if it would write a key that `prefix` matches but does not name.
     pub(super) fn make(
         client: &Client,
         source: &Source,
         prefix: &str,
+        refuses_siblings: bool,
         flags: &KvRestore,
         progress: &Progress,
     ) -> Result<Self, CliError> {
@@ -78,7 +88,7 @@ impl Plan {
             let mut name = |label: &str, note: &str| {
                 writeln!(lines, "{label}: {}{note}", quoted(&row.key)).expect("into a string");
             };
-            let (count, index) = match compare(&row, &mut current)? {
+            let (count, index) = match compare(&row, source.age(), &mut current)? {
                 Finding::Missing => {
                     if flags.dry_run {
                         name("Create", "");
@@ -107,6 +117,13 @@ impl Plan {
                     (&mut counts.failed, NO_WRITE)
                 }
             };
+            if refuses_siblings && index != NO_WRITE && !is_named_by(&row.key, prefix) {
+                return Err(CliError(format!(
+                    "{prefix:?} names a folder or key, but also matches {}. To restore only the folder, add the slash; \
+                     for only the key, add -exact; for all that begins with it, add -prefix",
+                    quoted(&row.key)
+                )));
+            }
             *count += 1;
             indexes.write_all(&index.to_le_bytes()).context(TEMPORARY)?;
             if lines.len() > LINES_BYTES_MAX {
@@ -136,16 +153,21 @@ impl Plan {
     ) -> Result<impl Iterator<Item = Result<Write, CliError>>, CliError> {
         (&self.indexes).rewind().context(TEMPORARY)?;
         let mut indexes = BufReader::new(&self.indexes);
+        let age = source.age();
         let all = source.keys("Restoring", progress)?.map(move |row| {
             let row = row?;
             let index = read_number(&mut indexes).context(TEMPORARY)?;
-            Ok((index != NO_WRITE).then_some(Write { row, index }))
+            Ok((index != NO_WRITE).then_some(Write { row, index, age }))
         });
         Ok(all.filter_map(Result::transpose))
     }
 }
 
-fn compare(row: &ArchivedKey, current: &mut Current<'_>) -> Result<Finding, CliError> {
+fn compare(
+    row: &ArchivedKey,
+    age: Duration,
+    current: &mut Current<'_>,
+) -> Result<Finding, CliError> {
     if row.has_session || RESERVED_FLAGS.contains(&row.flags) {
         return Ok(Finding::Lock("archive"));
     }
@@ -158,12 +180,46 @@ fn compare(row: &ArchivedKey, current: &mut Current<'_>) -> Result<Finding, CliE
         Some(now) if !now.session.is_empty() || RESERVED_FLAGS.contains(&now.flags) => {
             Finding::Lock("cluster")
         }
-        Some(now) if is_equal(row, &now)? => Finding::Equal,
+        Some(now) if is_equal(row, age, &now)? => Finding::Equal,
         Some(now) => Finding::Different(now.modify_index),
     })
 }
 
-/// Whether a key has the value and flags that it has in the archive.
-pub(super) fn is_equal(archived: &ArchivedKey, now: &Row) -> Result<bool, CliError> {
-    Ok(now.flags == archived.flags && now.bytes()? == archived.value)
+/// Whether a key has the value, flags and TTL that it has in an archive of this `age`.
+pub(super) fn is_equal(archived: &ArchivedKey, age: Duration, now: &Row) -> Result<bool, CliError> {
+    let left = now.ttl.as_deref().and_then(durations::parse);
+    Ok(now.flags == archived.flags
+        && is_same_ttl(Duration::from_millis(archived.ttl_ms), age, left)
+        && now.bytes()? == archived.value)
+}
+
+/// A TTL that was `archived` has run for `age` since, or for less if the key was restored meanwhile.
+fn is_same_ttl(archived: Duration, age: Duration, left: Option<Duration>) -> bool {
+    let Some(left) = left else {
+        return archived.is_zero();
+    };
+    let least = archived.saturating_sub(age).saturating_sub(TTL_TOLERANCE);
+    !archived.is_zero() && (least..=archived + TTL_TOLERANCE).contains(&left)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ttl_that_has_only_run_on_is_the_same() {
+        let seconds = Duration::from_secs;
+        for (archived, left, is_same) in [
+            (0, None, true),
+            (0, Some(1), false),
+            (900, None, false),
+            (900, Some(800), true),
+            (900, Some(900), true),
+            (900, Some(700), false),
+            (900, Some(1000), false),
+        ] {
+            let found = is_same_ttl(seconds(archived), seconds(100), left.map(seconds));
+            assert_eq!(found, is_same, "{archived} {left:?}");
+        }
+    }
 }

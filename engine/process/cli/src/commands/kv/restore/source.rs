@@ -12,7 +12,7 @@ use std::{
     io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write},
     path::Path,
     thread,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use curia_archive::{
@@ -70,19 +70,24 @@ impl Source {
         })
     }
 
+    /// When the archive was saved, if its ID says so.
+    fn saved(&self) -> Option<SystemTime> {
+        let ms: u64 = self.meta.id.split('-').nth(2)?.parse().ok()?;
+        let seconds = ms / 1000;
+        (seconds < YEAR_10000_S).then(|| UNIX_EPOCH + Duration::from_secs(seconds))
+    }
+
+    /// The time since the archive was saved; unbounded if that is unknown.
+    pub(super) fn age(&self) -> Duration {
+        let since = |saved: SystemTime| saved.elapsed().unwrap_or_default();
+        self.saved().map_or(Duration::MAX, since)
+    }
+
     /// The archive's time and index.
     pub(super) fn origin(&self) -> String {
-        let ms = self
-            .meta
-            .id
-            .split('-')
-            .nth(2)
-            .and_then(|it| it.parse::<u64>().ok());
-        let time = match ms.map(|ms| ms / 1000) {
-            Some(seconds @ ..YEAR_10000_S) => {
-                humantime::format_rfc3339(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
-            }
-            _ => "at an unknown time".to_owned(),
+        let time = match self.saved() {
+            Some(saved) => humantime::format_rfc3339(saved).to_string(),
+            None => "at an unknown time".to_owned(),
         };
         format!("saved {time}, index {}", self.meta.index)
     }

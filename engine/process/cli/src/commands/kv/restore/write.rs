@@ -216,7 +216,7 @@ impl Writer<'_> {
         let now = get(self.client, &write.row.key)?;
         let has_changed = now.as_ref().map_or(0, |it| it.modify_index) != write.index;
         match now {
-            Some(now) if is_equal(&write.row, &now)? => self.succeed(write),
+            Some(now) if is_equal(&write.row, write.age, &now)? => self.succeed(write),
             _ if has_changed => self.fail(write, "another client has changed it since the plan"),
             _ => self.fail(write, why),
         }
@@ -243,7 +243,7 @@ fn ttl_of(row: &ArchivedKey) -> Option<String> {
 
 /// The body for writes whose keys are UTF-8.
 fn transaction(batch: &[Write]) -> String {
-    let ops = batch.iter().map(|Write { row, index }| {
+    let ops = batch.iter().map(|Write { row, index, .. }| {
         let key = json!(str::from_utf8(&row.key).expect("other keys are written by their path"));
         let value = STANDARD.encode(&row.value);
         let flags = row.flags;
