@@ -1877,7 +1877,8 @@ paths:
           schema: {type: string}
           description: >-
             The losses to accept, with commas between them: `keys` (the archive is of another cluster, and this one has
-            keys), `rows` (rows would be left out) and `tokens` (deleted tokens would be valid again). A restore with
+            keys or other data), `rows` (rows would be left out), `tokens` (deleted tokens would be valid again) and
+            `management` (no token with `acl = "write"` would be left). A restore with
             another of these losses answers 409, and changes nothing.
         - $ref: '#/components/parameters/dc'
       requestBody:

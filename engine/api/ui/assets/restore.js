@@ -34,6 +34,7 @@ export function restoreCommand(prefix, ...flags) {
   const words = ["curia", "kv", "restore", ...flags];
   if (datacenter()) words.push(`-datacenter=${quoted(datacenter())}`);
   if (!prefix) return h("code", { class: "mono command" }, [...words, "-all", "ARCHIVE"].join(" "));
+  if (!prefix.endsWith("/") && !flags.includes("-exact")) words.push("-prefix");
   if (prefix.startsWith("-")) words.push("--");
   // The command drops one leading slash.
   words.push("ARCHIVE", quoted(prefix.startsWith("/") ? `/${prefix}` : prefix));
