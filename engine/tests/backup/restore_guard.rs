@@ -194,7 +194,9 @@ fn another_clusters_archive_replaces_only_what_a_new_cluster_has() {
             "auth methods",
         ),
     ] {
-        server.put_until_ok(&with(&format!("/v1/{path}"), ROOT), object.to_string());
+        let method = if path == "query" { "POST" } else { "PUT" };
+        let path = with(&format!("/v1/{path}"), ROOT);
+        server.http().document(method, &path, &object).unwrap();
         let why = refusal(server, &route, &foreign);
         assert!(why.contains(&format!("which has {kind}.")), "{why}");
         server.put_ok(&route, &own);

@@ -100,7 +100,7 @@ fn the_output_of_a_failed_program_erases_no_value() {
         run_script(&dev, &format!("false | curia kv put {flags} k -"))
             .has(1, "Standard input is empty");
     }
-    run_script(&dev, "false >empty; curia kv put k @empty").has(1, "File empty is empty");
+    run_script(&dev, ": >empty; curia kv put k @empty").has(1, "File empty is empty");
     run_script(&dev, "echo | curia kv put -base64 k -").has(1, "was kept");
     dev.run(&["kv", "put", "-release", &session, "k"])
         .has(0, "released");
@@ -125,7 +125,9 @@ fn a_restore_writes_siblings_only_when_told() {
         }
     };
     put_all(&keys, "old");
-    put_all(&["//web/a", "zoos"], "old");
+    put_all(&["zoos"], "old");
+    dev.run(&["kv", "import", r#"[{"key": "/web/a"}]"#])
+        .has(0, "Imported");
     run_script(&dev, "curia snapshot save a.snap").has(0, "Saved");
     put_all(&keys[..4], "new");
     put_all(&["zoo/a"], "new");
