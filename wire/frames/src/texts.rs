@@ -43,6 +43,8 @@ pub const AGENT_ALIVE: &str = "Agent alive and reachable";
 pub const AGENT_FAILED: &str = "Agent not live or unreachable";
 /// The default name of the snapshot agents' service.
 pub const SNAPSHOT_SERVICE: &str = "consul-snapshot";
+/// The name of a snapshot agent's session.
+pub const SNAPSHOT_SESSION: &str = "Snapshot agent";
 /// The name of the check by which the leading snapshot agent reports its backups.
 pub const SAVING_SNAPSHOTS: &str = "Consul Snapshot Agent Saving Snapshots";
 

@@ -12,8 +12,6 @@ use crate::container::Meta;
 
 /// The parameter of the route, and the flag of the command, that accept losses.
 pub const ACCEPT_LOSS: &str = "accept-loss";
-/// The name of a snapshot agent's session, which a cluster without data has too.
-pub const SNAPSHOT_SESSION: &str = "Snapshot agent";
 /// Most tokens that a refusal names.
 const NAMED_TOKENS_MAX: usize = 5;
 

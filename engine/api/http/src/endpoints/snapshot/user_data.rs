@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use curia_acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT, builtin_policy};
-use curia_archive::{guard::SNAPSHOT_SESSION, summary::Summary};
+use curia_archive::summary::Summary;
 use curia_fsm::{replication::Kind, usage::CONFIG_KINDS};
 use curia_gateway::{AnswerBody, Gateway, auth::unix_time_ns, json_elements::Elements};
 use curia_membership::status::SNAPSHOT_LOCK_KEY;
@@ -20,7 +20,10 @@ use curia_query::{
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
-use wire::{Index, Query, QueryBody, ReadMode, Wait, texts::SNAPSHOT_SERVICE};
+use wire::{
+    Index, Query, QueryBody, ReadMode, Wait,
+    texts::{SNAPSHOT_SERVICE, SNAPSHOT_SESSION},
+};
 
 use crate::error::HttpError;
 

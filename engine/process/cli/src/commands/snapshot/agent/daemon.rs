@@ -196,7 +196,7 @@ impl Daemon {
             session_ttl,
             ..
         } = &self.election;
-        let name = curia_archive::guard::SNAPSHOT_SESSION;
+        let name = wire::texts::SNAPSHOT_SESSION;
         let candidate = match Candidate::start(client, name, key, *session_ttl, notify) {
             Ok(candidate) => candidate,
             Err(CliError(why)) => return End::Because(why),
