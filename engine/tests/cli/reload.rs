@@ -104,7 +104,12 @@ fn a_reload_applies_the_rest_and_fails_while_a_protection_waits() {
     group.start_with(&json!({}));
     // As in the systemd unit, `-pid` finds the data directory in a folder of files.
     let folder = group.home().join("curia.d");
-    let unit = json!({"data_dir": group[0].data, "bind_addr": "127.0.0.1", "server": true, "bootstrap": true});
+    // systemd may hide the agent's credentials from the command.
+    let hidden = group.home().join("credentials");
+    let unit = json!({
+        "data_dir": group[0].data, "bind_addr": "127.0.0.1", "server": true, "bootstrap": true,
+        "encrypt": {"file": hidden.join("key")}, "ca_file": hidden.join("ca.pem"),
+    });
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("curia.json"), unit.to_string()).unwrap();
     let server = &mut group[0];

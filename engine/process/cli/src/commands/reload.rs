@@ -8,14 +8,14 @@ use std::{
 };
 
 use clap::Args;
-use curia_config::{DataDir, acl::MODE_FILE, changes::RESULT_FILE};
+use curia_config::{acl::MODE_FILE, changes::RESULT_FILE};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
     client::{Client, flags::ClientFlags},
     config,
     error::{CliError, Context},
-    format::output::say,
+    format::output::{note, say},
 };
 
 /// How long an agent may take to record the result of a signal.
@@ -35,28 +35,48 @@ pub(crate) fn reload(flags: &ReloadFlags) -> Result<(), CliError> {
 }
 
 /// Sends SIGHUP, and reads the result from the data directory that the configuration names.
+///
+/// Only the agent judges the configuration, because it may have flags, variables and files that this command lacks.
+/// Under `ProtectSystem=full`, systemd hides the files of `LoadCredential` from `ExecReload`.
 fn by_signal(pid: i32, config_dirs: &[PathBuf]) -> Result<(), CliError> {
-    let config = config::validated(config_dirs, None).map_err(|errors| {
-        CliError(Vec::from_iter(errors.iter().map(ToString::to_string)).join("; "))
-    })?;
-    let DataDir::At(data_dir) = &config.data_dir else {
-        return Err(CliError("-config-dir sets no data_dir".into()));
+    let process = Pid::from_raw(pid).expect("the flag is positive");
+    let signal = || {
+        kill_process(process, Signal::HUP).map_err(|error| CliError(format!("-pid={pid}: {error}")))
+    };
+    let unknown = |why: String| {
+        CliError(format!(
+            "the agent has got the signal, but only its log has the result: {why}"
+        ))
+    };
+    let Some(data_dir) = config::data_dir_in(config_dirs) else {
+        signal()?;
+        let why = mistakes(config_dirs).unwrap_or_else(|| "-config-dir sets no data_dir".into());
+        return Err(unknown(why));
     };
     let file = data_dir.join(RESULT_FILE);
     // Neither a standby nor an agent that still runs release 0.9 has this file, or records a result.
-    let records_result = (data_dir.join(MODE_FILE).try_exists()).map_err(|error| {
-        CliError(format!(
+    let records_result = data_dir.join(MODE_FILE).try_exists();
+    let before = fs::read_to_string(&file).ok();
+    signal()?;
+    let records_result = records_result.map_err(|error| {
+        unknown(format!(
             "{}: {error}; run this as root or as the agent's user",
             data_dir.display()
         ))
     })?;
-    let before = fs::read_to_string(&file).ok();
-    let process = Pid::from_raw(pid).expect("the flag is positive");
-    kill_process(process, Signal::HUP).map_err(|error| CliError(format!("-pid={pid}: {error}")))?;
     if records_result {
-        await_result(&file, before.as_deref())?;
+        return await_result(&file, before.as_deref());
+    }
+    if let Some(why) = mistakes(config_dirs) {
+        note(format_args!("Warning: {}", unknown(why).0));
     }
     Ok(())
+}
+
+/// What `curia validate` would object to.
+fn mistakes(config_dirs: &[PathBuf]) -> Option<String> {
+    let errors = config::validated(config_dirs, None).err()?;
+    Some(Vec::from_iter(errors.iter().map(ToString::to_string)).join("; "))
 }
 
 fn await_result(file: &Path, before: Option<&str>) -> Result<(), CliError> {

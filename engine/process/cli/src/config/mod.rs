@@ -176,16 +176,24 @@ pub(crate) fn validated(
 ) -> Result<AgentConfig, Vec<ConfigError>> {
     let mut layer = Layer::default();
     let format = format(config_format, &mut layer);
-    let named: Vec<Named> = paths
-        .iter()
-        .map(|path| Named {
-            flag: "",
-            path: path.clone(),
-        })
-        .collect();
-    read(&named, format, &mut layer);
+    read(&unflagged(paths), format, &mut layer);
     layer.warnings.extend(overrides::warnings(paths));
     check(layer, Purpose::Validate)
+}
+
+/// The `data_dir` of these files and directories, whatever else is wrong with them.
+pub(crate) fn data_dir_in(paths: &[PathBuf]) -> Option<PathBuf> {
+    let mut layer = Layer::default();
+    read(&unflagged(paths), None, &mut layer);
+    Some(layer.nonempty_text("data_dir")?.value.into())
+}
+
+fn unflagged(paths: &[PathBuf]) -> Vec<Named> {
+    let named = |path: &PathBuf| Named {
+        flag: "",
+        path: path.clone(),
+    };
+    paths.iter().map(named).collect()
 }
 
 /// Checks the text of one file for itself.
