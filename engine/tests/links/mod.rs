@@ -9,6 +9,7 @@ mod client_dns;
 mod client_identity;
 mod client_kv;
 mod datacenters;
+mod default_token;
 mod deltas;
 mod large_fleet;
 mod outages;

@@ -31,7 +31,7 @@ use super::{
     call::RECORD_BODY_BYTES_MAX,
     context::Context,
     fallbacks::{self, CachedRead},
-    outgoing_token::{OutgoingToken, must_stay_local},
+    outgoing_token::{LentToken, OutgoingToken, must_stay_local},
     request::{Outcome, Request},
     shared_queries::{SharedQueries, relay_with},
 };
@@ -268,6 +268,9 @@ impl Relay<'_> {
             Kind::Read => received.acquire_for(Demand::Request(0))?,
         }
 
+        let lent = matches!(kind, Kind::Watch | Kind::BlockingQuery(_))
+            .then(|| auth::presented_token(&parts.headers, params.get("token")))
+            .and_then(|brought| LentToken::of(self.info, brought));
         let (lists, hold) = (self.destination.lists.as_deref(), self.info.hold);
         let is_query = matches!(kind, Kind::Read | Kind::BlockingQuery(_));
         let answer = if lists.is_some() && params.cached && request.is_read && !params.watch {
@@ -299,6 +302,19 @@ impl Relay<'_> {
                 context.meter.count_forwarded_write(begun.elapsed());
             }
             answer
+        };
+        let answer = match (lent, answer) {
+            (Some(lent), Answer::Response(response))
+                if matches!(kind, Kind::Watch) && !response.body().is_complete() =>
+            {
+                Answer::Response(response.map(|body| lent.guard(body)))
+            }
+            (Some(lent), _) if lent.is_withdrawn() => {
+                request = self.request(parts, &params, &route);
+                request.wait_until = Some(Instant::now());
+                Answer::Response(Box::pin(self.destination.relay(&request, hold)).await?)
+            }
+            (_, answer) => answer,
         };
 
         if let Answer::Response(response) = &answer

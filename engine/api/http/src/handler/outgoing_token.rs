@@ -2,9 +2,14 @@
 //!
 //! Invariant: the recovery token never leaves.
 
+use std::sync::Arc;
+
 use curia_acl::ANONYMOUS_SECRET;
 use curia_config::acl::Secret;
 use curia_gateway::ServerInfo;
+use curia_link::{Broken, LinkBody};
+use curia_registry::tokens::View;
+use futures_lite::stream;
 
 /// The token of a forwarded request.
 pub(super) enum OutgoingToken<'r> {
@@ -39,6 +44,38 @@ impl<'r> OutgoingToken<'r> {
             Self::Anonymous => ANONYMOUS_SECRET,
             Self::Own(secret) => secret.expose(),
         }
+    }
+}
+
+/// The default token with which a request waits at a server. Only this agent can tell when it is withdrawn.
+pub(super) struct LentToken {
+    tokens: View,
+    secret: Secret,
+}
+
+impl LentToken {
+    /// `None` if the request has `brought` a token, or the agent has no default token.
+    pub(super) fn of(info: &ServerInfo, brought: Option<&str>) -> Option<Self> {
+        let tokens = info.tokens.as_ref().filter(|_| brought.is_none())?;
+        let tokens = View::new(Arc::clone(tokens));
+        let secret = tokens.now().default.clone()?;
+        Some(Self { tokens, secret })
+    }
+
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.tokens.now().default.as_ref() != Some(&self.secret)
+    }
+
+    /// Breaks the stream of a watch off before its first piece after the withdrawal. Its client then resumes it.
+    pub(super) fn guard(self, body: LinkBody) -> LinkBody {
+        let pieces = stream::try_unfold((self, body), |(lent, mut body)| async {
+            let piece = body.next().await?;
+            if lent.is_withdrawn() {
+                return Err(Broken("the agent's default token has changed".to_owned()));
+            }
+            Ok(piece.map(|piece| (piece, (lent, body))))
+        });
+        LinkBody::streamed(pieces)
     }
 }
 

@@ -8,6 +8,7 @@
 //!
 //! Invariant: a write that has left gets its server's reply or `OutcomeUnknown`, and is sent again only after `Busy`.
 
+mod lent;
 mod retry;
 
 use std::{
@@ -65,6 +66,7 @@ struct Flight {
     bytes: usize,
     /// The token with which it leaves.
     token: Token,
+    waits_with_default_token: bool,
     admitted: NativeAdmitted<NativePermit>,
     /// Its payload, for as long as another server could answer it instead.
     payload: Option<Bytes>,
@@ -320,6 +322,8 @@ impl Carrier {
             Ok(brought) if !admitted.is_status() => self.caller.outgoing_token(brought),
             _ => Token::none(),
         };
+        let waits_with_default_token =
+            admitted.waits() && !token.is_none() && matches!(request.token(), Ok(None));
         if let Some(query) = request.shortened_query() {
             frame.payload = query.encode();
         }
@@ -328,6 +332,7 @@ impl Carrier {
             is_write: frame.kind == FrameKind::Propose,
             bytes: frame.payload.len(),
             token,
+            waits_with_default_token,
             payload: Some(match admitted.waits() {
                 // It must not keep the receive buffer while it waits.
                 true => Bytes::copy_from_slice(&frame.payload),
@@ -441,6 +446,9 @@ impl Carrier {
 
     /// Sends the client a frame, whose payload is `reply`.
     async fn pass_reply(&self, frame: &Frame, reply: &Reply) {
+        if self.refuse_if_token_withdrawn(frame.request) {
+            return;
+        }
         if let ReplyBody::Failed(failure) = &reply.body {
             let token = (self.flights.borrow().get(&frame.request)).map(|it| it.token.clone());
             Box::pin(
