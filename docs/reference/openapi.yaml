@@ -4239,7 +4239,7 @@ components:
         Version: {type: [string, 'null']}
         State:
           type: string
-          enum: [leader, follower, no-leader, unreachable, unknown]
+          enum: [leader, follower, no-leader, refused, unreachable, unknown]
           description: 'Its state in shard 0; `unknown` if it responds, but its version lacks this report.'
         ShardsLed:
           type: array

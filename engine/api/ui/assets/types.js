@@ -178,7 +178,7 @@
  * @typedef {object} ServerStatus
  * @property {string} Name
  * @property {string | null} Version
- * @property {"leader" | "follower" | "no-leader" | "unreachable" | "unknown"} State
+ * @property {"leader" | "follower" | "no-leader" | "refused" | "unreachable" | "unknown"} State
  * @property {string} Verdict
  * @property {number | null} FlushMs
  * @property {number | null} RoundTripMs

@@ -217,6 +217,7 @@ const figureCell = (field) => ({ status }) => {
 
 /** @param {Server} server */
 function serverBadge({ health, status }) {
+  if (status?.State === "refused") return badge("bad", "Refused");
   if (status?.State === "unreachable") return badge("bad", "Unreachable");
   if (status?.State === "no-leader") return badge("warn", "Up, no leader");
   if (status && status.Verdict !== "unknown") return badge(...toneAndLabel(status.Verdict));

@@ -154,6 +154,7 @@ impl Router {
                 with_shards: self.0.event_loop.logs(),
             },
             waits: cache.waits(),
+            refused_peers: self.0.event_loop.peers.refusals(),
             ..self.process().figures()
         }
     }

@@ -19,6 +19,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use curia_gateway::flow_control::ReplyStream;
 use curia_runtime::{
+    dial::DialError,
     latch::Latch,
     log_throttle::LogThrottle,
     notify::Signal,
@@ -81,6 +82,8 @@ struct Peer {
     /// By [`Purpose`]: ends the wait before the next attempt to connect.
     redial: [Signal; 3],
     log_throttle: LogThrottle,
+    /// Why the last dial of the connection for reports has failed, if a server has answered it.
+    refusal: RefCell<Option<String>>,
     /// Present while a forwarding connection that was dialled for a request is being opened, is open, or has just
     /// failed. The latch is set when the dial has ended.
     dialled: RefCell<Option<Latch>>,
@@ -238,6 +241,15 @@ impl PeerPool {
         reports.forward(FrameKind::Event, ShardId(0), request).await
     }
 
+    /// By raft id: why a server that answers has no connection from this one. On the first executor.
+    pub fn refusals(&self) -> BTreeMap<u64, String> {
+        let peers = self.0.peers.borrow();
+        let refusals = peers
+            .iter()
+            .filter_map(|(id, peer)| Some((id.0, peer.refusal.borrow().clone()?)));
+        refusals.collect()
+    }
+
     /// Dials the forwarding connection to `server` once, unless that is under way or has just failed.
     async fn dial(&self, server: ServerId) {
         let Some(peer) = self.0.peers.borrow().get(&server).cloned() else {
@@ -287,6 +299,7 @@ impl Peer {
             retired: Cell::new(false),
             redial: Default::default(),
             log_throttle: LogThrottle::new(WARNING_INTERVAL),
+            refusal: RefCell::default(),
             dialled: RefCell::default(),
         }
     }
@@ -322,7 +335,12 @@ fn is_full(write_buffer: &WriteBuffer) -> bool {
 async fn keep(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>, purpose: Purpose) {
     let mut wait = REDIAL_MIN;
     while !peer.retired.get() {
-        if let Ok(connection) = connect(&inner, server, &peer, purpose).await {
+        let connected = connect(&inner, server, &peer, purpose).await;
+        if purpose == Purpose::Reports {
+            peer.refusal
+                .replace(connected.as_ref().err().cloned().flatten());
+        }
+        if let Ok(connection) = connected {
             wait = REDIAL_MIN;
             match purpose {
                 Purpose::Raft => carry_raft(&inner, server, &peer, connection).await,
@@ -374,30 +392,49 @@ async fn retire(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>) {
     peers.retain(|id, other| *id != server || !Rc::ptr_eq(other, &peer));
 }
 
+/// The error is why one side has refused the other, if that is the cause.
 async fn connect(
     inner: &Inner,
     server: ServerId,
     peer: &Peer,
     purpose: Purpose,
-) -> Result<Connection, ()> {
-    let address: SocketAddr = peer.address.borrow().parse().map_err(|_| ())?;
+) -> Result<Connection, Option<String>> {
+    let address: SocketAddr = peer.address.borrow().parse().map_err(|_| None)?;
     let mut own = inner.greeter.greeting(Role::Peer);
     if purpose != Purpose::Raft {
         own.hello.lane = FORWARDING_LANE;
     }
-    let greeted = inner.greeter.greet(address, &own).await.map_err(|_| ())?;
+    let greeted = match inner.greeter.greet(address, &own).await {
+        Ok(greeted) => greeted,
+        Err(DialError::Refused(why)) => return Err(Some(why)),
+        Err(_) => return Err(None),
+    };
     let Greeted {
         theirs,
         stream,
         decoder,
     } = greeted;
+    let (name, datacenter) = (&theirs.hello.name, &theirs.hello.datacenter);
+    let is_of_other_datacenter = *datacenter != own.hello.datacenter;
     if !theirs.hello.has_state {
-        // The peer is about to learn of its cluster, or was wiped and is about to join again.
-        return Err(());
+        // Not logged: the peer may be about to learn of its cluster, or to join again after it was wiped.
+        return Err(Some(if is_of_other_datacenter {
+            format!(
+                "server {name} has no cluster, and is of datacenter {datacenter}; check its datacenter"
+            )
+        } else {
+            format!(
+                "server {name} has no cluster in its data directory; if it does not join soon, run `curia status` there"
+            )
+        }));
     }
     let admitted = inner.greeter.admit(&theirs).await;
     let refusal = theirs.details.as_ref().and_then(|it| it.refusal.as_ref());
     let complaint = match (admitted, refusal) {
+        _ if is_of_other_datacenter => format!(
+            "server {name} at {address}, the address of a member, is of datacenter {datacenter}; check its datacenter \
+             and its data_dir"
+        ),
         _ if theirs.hello.cluster_id != own.hello.cluster_id => format!(
             "server {} at {address}, the address of a member, belongs to another cluster ({}); if it was wiped and \
              started with -bootstrap, save what was written to it since (`curia snapshot save`), stop it, move its data \
@@ -405,20 +442,23 @@ async fn connect(
             theirs.hello.name, theirs.hello.cluster_id
         ),
         // Members have swapped addresses, or one has taken over that of a wiped server.
-        (Ok(()), _) if theirs.hello.raft_id != server => return Err(()),
+        (Ok(()), _) if theirs.hello.raft_id != server => return Err(None),
         (Ok(()), None) => {
             let probes = TcpKeepalive::new()
                 .with_time(KEEPALIVE)
                 .with_interval(KEEPALIVE);
-            stream.socket().set_tcp_keepalive(&probes).map_err(|_| ())?;
+            stream
+                .socket()
+                .set_tcp_keepalive(&probes)
+                .map_err(|_| None)?;
             let write_buffer = match purpose {
                 Purpose::Raft => WriteBuffer::of_raft(&stream),
                 Purpose::Forwarding | Purpose::Reports => WriteBuffer::new(&stream),
             };
-            return Ok((stream, decoder, write_buffer.map_err(|_| ())?));
+            return Ok((stream, decoder, write_buffer.map_err(|_| None)?));
         }
         _ if theirs.hello.raft_id == own.hello.raft_id || inner.greeter.directory.is_removed() => {
-            return Err(());
+            return Err(None);
         }
         (Ok(()), Some(why)) => format!("server {} refuses this server: {why}", theirs.hello.name),
         (Err(why), _) => why,
@@ -426,7 +466,7 @@ async fn connect(
     if peer.log_throttle.admit(Instant::now()).is_some() {
         log::error!(target: "agent.server.rpc", "{complaint}");
     }
-    Err(())
+    Err(Some(complaint))
 }
 
 async fn read_replies(

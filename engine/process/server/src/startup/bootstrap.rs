@@ -35,7 +35,7 @@ use curia_runtime::{
 use wire::{Bootstrap, BootstrapAnswer, FrameKind, Hello, Member, PeerSet, Role, ShardId};
 
 use super::{
-    discovery::{ask_to_join, probe},
+    discovery::{ONLY_SERVERS, ask_to_join, probe},
     retry_join::{Seed, look_up, seed, seeds},
 };
 
@@ -286,7 +286,11 @@ pub async fn find_cluster(
         let added = bootstrap_state.added_seeds.borrow().clone().into_iter();
         let added = added.filter(|seed| !config.retry_join.contains(&seed.name));
         let seeds: Vec<_> = configured.iter().cloned().chain(added).collect();
-        let (asked, unknown) = probe_all(config, bootstrap_state, greeter, &seeds).await;
+        let Probed {
+            asked,
+            unknown,
+            refusals,
+        } = probe_all(config, bootstrap_state, greeter, &seeds).await;
         bootstrap_state.publish();
         if unknown.is_none() {
             bootstrap_state.asked_all.set(true);
@@ -350,7 +354,7 @@ pub async fn find_cluster(
             },
         };
         if let Some(status_cache) = bootstrap_state.status_cache.get() {
-            status_cache.set_wait(ShardId(0), Some(Wait::for_cluster(&state)));
+            status_cache.set_wait(ShardId(0), Some(Wait::for_cluster(&state, &refusals)));
         }
         rounds += 1;
         if state != said || rounds.is_multiple_of(SAY_AGAIN_ROUNDS) {
@@ -392,13 +396,22 @@ fn unless_unknown(step: Step, unknown: Option<&str>) -> Step {
     }
 }
 
-/// One round of probes. Returns the addresses that it tried, and a seed whose first lookup has not finished.
+/// The result of one round of probes.
+struct Probed<'s> {
+    /// The addresses that it has tried.
+    asked: Vec<String>,
+    /// A seed whose first lookup has not finished.
+    unknown: Option<&'s str>,
+    /// For each seed whose server runs, and is refused or refuses: why.
+    refusals: Vec<String>,
+}
+
 async fn probe_all<'s>(
     config: &AgentConfig,
     bootstrap_state: &Rc<BootstrapState>,
     greeter: &Greeter,
     seeds: &'s [Rc<Seed>],
-) -> (Vec<String>, Option<&'s str>) {
+) -> Probed<'s> {
     let own = config.server_advertise;
     let ask = |address: SocketAddr| {
         let (bootstrap_state, greeter) = (Rc::clone(bootstrap_state), greeter.clone());
@@ -434,25 +447,29 @@ async fn probe_all<'s>(
         .collect();
     // An invalid address gets no answer, and must not block the bootstrap.
     asked.extend(heard_of);
+    let mut refusals = Vec::new();
     for (seed, mut answers, probes) in probed {
-        let mut failed = None;
+        let (mut refused, mut failed) = (None, None);
         for probe in probes {
             match probe.await {
                 Ok(hello) if hello.datacenter != config.datacenter => {
-                    failed = Some(format!(
+                    refused = Some(format!(
                         "server {} there is of -datacenter={}, this one of {}: it is ignored",
                         hello.name, hello.datacenter, config.datacenter
                     ));
                 }
                 Ok(_) => answers = true,
+                Err(DialError::Refused(why)) => refused = Some(why),
                 Err(error) => {
-                    let hint = super::discovery::only_servers(&error);
-                    failed = Some(format!("no server answers there yet: {error}{hint}"));
+                    failed = Some(format!(
+                        "no server answers there yet: {error}; {ONLY_SERVERS}"
+                    ));
                 }
             }
         }
+        refusals.extend(refused.iter().map(|why| format!("At {}: {why}", seed.name)));
         // Of several addresses of a name, one is enough.
-        if let Some(why) = failed.filter(|_| !answers)
+        if let Some(why) = refused.or(failed).filter(|_| !answers)
             && seed.log_throttle.admit(Instant::now()).is_some()
         {
             log::warn!(target: "agent.server", "-retry-join={}: {why}", seed.name);
@@ -462,7 +479,11 @@ async fn probe_all<'s>(
         // The server that has this address as a seed logs the failure.
         let _ = probe.await;
     }
-    (asked, unknown)
+    Probed {
+        asked,
+        unknown,
+        refusals,
+    }
 }
 
 async fn propose(

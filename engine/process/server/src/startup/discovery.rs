@@ -1,6 +1,6 @@
 //! Contacts servers outside the peer connections: to join a cluster, and to find members that have moved.
 
-use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+use std::{cell::Cell, collections::BTreeSet, net::SocketAddr, rc::Rc, time::Duration};
 
 use bytes::BytesMut;
 use curia_config::{AgentConfig, BootstrapMode, GOSSIP_PORT, SERVER_PORT};
@@ -76,23 +76,15 @@ pub async fn contact(
     let own = greeter.greeting(Role::Probe);
     for address in seed[0].addresses().unwrap_or_default() {
         let found = probe(greeter, address, config.server_bind.port(), &own).await;
-        result = found.map_err(|error| {
-            let hint = only_servers(&error);
-            format!("no server answers at {address}: {error}{hint}")
+        result = found.map_err(|error| match error {
+            DialError::Refused(why) => format!("no connection to {address}: {why}"),
+            error => format!("no server answers at {address}: {error}; {ONLY_SERVERS}"),
         });
         if result.is_ok() {
             break;
         }
     }
     result
-}
-
-/// [`ONLY_SERVERS`] as the end of a message, unless a server has answered and refused.
-pub fn only_servers(error: &DialError) -> String {
-    match error {
-        DialError::Refused(_) => String::new(),
-        _ => format!("; {ONLY_SERVERS}"),
-    }
 }
 
 /// Asks a probed member to have this server added to its cluster.
@@ -216,11 +208,17 @@ pub async fn find_members(
     has_leader: impl Fn() -> bool,
 ) {
     let (seeds, own_port) = (seeds(&config), config.server_bind.port());
+    let was_refused = Rc::new(Cell::new(false));
     let meet = |address: SocketAddr| {
         let (greeter, status_cache) = (greeter.clone(), status_cache.clone());
+        let was_refused = Rc::clone(&was_refused);
         curia_runtime::spawn_local(async move {
             let own = greeter.greeting(Role::Probe);
-            let theirs = probe(&greeter, address, own_port, &own).await.ok()?.theirs;
+            let probed = probe(&greeter, address, own_port, &own).await;
+            if let Err(DialError::Refused(_)) = probed {
+                was_refused.set(true);
+            }
+            let theirs = probed.ok()?.theirs;
             greeter.admit(&theirs).await.ok()?;
             // Reports say so too, but none arrives if the peers cannot dial this server.
             if !theirs.hello.leader.is_empty() {
@@ -238,8 +236,9 @@ pub async fn find_members(
             searches = 0;
             continue;
         }
-        // An outage recovery of an outdated server would create a second cluster.
-        let may_need_recovery = !has_leader && !greeter.directory.is_outdated();
+        // An outage recovery of a refused or outdated server would create a second cluster.
+        let may_need_recovery =
+            !was_refused.take() && !has_leader && !greeter.directory.is_outdated();
         searches = if may_need_recovery { searches + 1 } else { 0 };
         if searches % SEARCHES_BETWEEN_ADVICE == SEARCHES_UNTIL_ADVICE {
             advise_recovery(&config);

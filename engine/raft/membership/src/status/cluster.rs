@@ -179,6 +179,7 @@ impl<'a> Cluster<'a> {
     fn row(&self, member: &Observation, problems: &[Problem]) -> ServerRow {
         let figures = member.figures();
         let state = match figures.map(|it| named_leader(it, 0)) {
+            _ if !member.responds() && self.refusal(member).is_some() => "refused",
             _ if !member.responds() => "unreachable",
             _ if self.leader().is_some_and(|it| it.id == member.id) => "leader",
             Some(Some(leader)) if leader.raft_id != member.id => "follower",

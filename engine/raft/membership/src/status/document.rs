@@ -45,6 +45,7 @@ pub(super) const CAUSES: &[&str] = &[
     "replication-failing",
     "requests-refused",
     "server-behind",
+    "server-refused",
     "server-unhealthy",
     "server-unreachable",
     "server-waiting",
@@ -264,7 +265,7 @@ pub struct ServerRow {
     pub voter: bool,
     /// Its version of curia.
     pub version: Option<String>,
-    /// In shard 0: `leader`, `follower`, `no-leader`, `unreachable` or `unknown`.
+    /// In shard 0: `leader`, `follower`, `no-leader`, `refused`, `unreachable` or `unknown`.
     pub state: String,
     /// The shards that it leads; `None` if the cluster has only one.
     #[serde(skip_serializing_if = "Option::is_none")]

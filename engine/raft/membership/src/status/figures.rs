@@ -128,6 +128,8 @@ pub struct Figures {
     pub commit_wait_ms: u64,
     /// Its recent probes, by raft id.
     pub probes: BTreeMap<u64, Probes>,
+    /// By raft id: why its last connection to a member was refused, by either side.
+    pub refused_peers: BTreeMap<u64, String>,
     /// The unplanned elections of shard 0 that it has won within [`FAILOVERS_WINDOW`](super::FAILOVERS_WINDOW).
     pub failovers: usize,
     /// Whether its configuration or the former members show that the cluster was meant to have several voters.

@@ -1,4 +1,4 @@
-//! The rules for the paths between servers: those that are cut, lose packets or are slow.
+//! The rules for the paths between servers: those that are refused, are cut, lose packets or are slow.
 
 use super::{Observation, Probes, Problem, Verdict::Warning, cluster::Cluster, ms_text};
 
@@ -63,7 +63,8 @@ impl Cluster<'_> {
             .round_trip_ms(member)
             .and_then(|ms| slow_network(ms, "other servers"));
         let broken = self
-            .loses_full_packets(member)
+            .refusal(member)
+            .or_else(|| self.loses_full_packets(member))
             .or_else(|| self.unreachable(member))
             .or_else(|| self.packet_loss(member));
         broken.into_iter().chain(slow)
@@ -77,6 +78,23 @@ impl Cluster<'_> {
             .filter(|it| it.responds() && is_named(it));
         let names = Vec::from_iter(named.map(|it| &*it.name));
         (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// The problem of a member at whose address a server answers, but is refused or refuses.
+    pub(super) fn refusal(&self, member: &Observation) -> Option<Problem> {
+        let cause_at = |caller: &Observation| {
+            // The refusal of a member that responds may be from before its last start.
+            let is_current = !member.responds() || is_cut(caller, member);
+            let cause = caller.figures()?.refused_peers.get(&member.id)?;
+            is_current.then(|| cause.clone())
+        };
+        let cause = self.members.iter().find_map(cause_at)?;
+        let callers = self.names(|caller| cause_at(caller).as_ref() == Some(&cause))?;
+        let message = format!(
+            "a server answers at its address, but has no connection from {callers}: {cause}"
+        );
+        let remedy = "Correct that on the server whose settings or data differ from the others'. The logs of both sides have the cause.";
+        Some(Problem::new(Warning, "server-refused", message, remedy))
     }
 
     /// The problem of a member that runs, although its probes and reports do not arrive.

@@ -7,6 +7,7 @@ use super::{
     document::counted,
     memory_rules, ms_text,
     server_rules::DISK_REMEDY,
+    wait::JOIN_REMEDY,
 };
 
 /// The mean duration from which the commits of a second are slow.
@@ -18,7 +19,8 @@ pub(super) const STALLED_COMMIT_MS: u64 = 3000;
 
 const QUORUM_REMEDY: &str = "Start the missing servers or repair the network, and do not restart those that run. \
                              Only if they are lost for good, use `curia operator raft recover`.";
-const JOIN_REMEDY: &str = "Start the other servers, and check its retry_join and bootstrap_expect.";
+const REFUSED_REMEDY: &str =
+    "Servers run, but refuse each other. Correct the cause that each server-refused names.";
 const SYMPTOM_REMEDY: &str = "If no other problem names the cause, see `curia operator events` and `curia operator top`, \
                               and check the servers' CPU load, disks and network.";
 
@@ -26,12 +28,9 @@ impl Status {
     /// The status where a server tells only that it knows no leader. `why` is its error.
     pub fn without_figures(why: &str) -> Self {
         let message = format!("the contacted server knows no leader, and gives no figures: {why}");
-        Self::of(vec![Problem::new(
-            Critical,
-            "no-leader",
-            message,
-            QUORUM_REMEDY,
-        )])
+        let remedy = "Run `curia status` on that server, as root or as its user, where it names the cause. The other \
+                      servers may be down, cut off, or refuse this one. Do not restart those that run.";
+        Self::of(vec![Problem::new(Critical, "no-leader", message, remedy)])
     }
 
     /// The status at a server that is no longer a member. `name` is empty if it is not known.
@@ -112,7 +111,10 @@ impl Cluster<'_> {
         }
         let voters = self.voters().count();
         let remedy = if voters == 0 {
-            JOIN_REMEDY
+            let wait = self.reports().find_map(|figures| figures.waits.first());
+            wait.map_or(JOIN_REMEDY, |wait| &wait.remedy)
+        } else if self.voters().any(|voter| self.refusal(voter).is_some()) {
+            REFUSED_REMEDY
         } else {
             QUORUM_REMEDY
         };

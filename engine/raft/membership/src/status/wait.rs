@@ -7,6 +7,8 @@ use wire::ShardId;
 
 use super::{Problem, Verdict::Warning};
 
+pub(super) const JOIN_REMEDY: &str =
+    "Start the other servers, and check its retry_join and bootstrap_expect.";
 const MISSING_VOTERS_REMEDY: &str = "Start these servers, or repair the network. If they are lost for good, remove them \
                                      with `curia force-leave` or, without a quorum, use `curia operator raft recover`.";
 
@@ -28,11 +30,15 @@ impl Wait {
         }
     }
 
-    /// A server without a cluster, in this state of its search.
-    pub fn for_cluster(state: &str) -> Self {
+    /// A server without a cluster, in this state of its search. `refusals` are those between it and running servers.
+    pub fn for_cluster(state: &str, refusals: &[String]) -> Self {
+        let message = format!("it has no cluster yet: {state}");
+        if refusals.is_empty() {
+            return Self::new(message, JOIN_REMEDY);
+        }
         Self::new(
-            format!("it has no cluster yet: {state}"),
-            "Start the other servers, and check its retry_join and bootstrap_expect.",
+            format!("{message}. {}", refusals.join(". ")),
+            "Servers run, but refuse each other. Correct that on the server whose settings differ from the others'.",
         )
     }
 

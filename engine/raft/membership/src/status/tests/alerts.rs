@@ -11,7 +11,7 @@ const MANUAL: &str = include_str!("../../../../../../docs/operating/monitoring.m
 /// The problems that no alert has, with the reason.
 #[rustfmt::skip]
 const WITHOUT_ALERT: [(&str, &[&str]); 4] = [
-    ("the alert of a related problem fires", &["server-waiting", "server-outdated", "other-cluster", "certificate-expired"]),
+    ("the alert of a related problem fires", &["server-waiting", "server-refused", "server-outdated", "other-cluster", "certificate-expired"]),
     ("the rules cover servers, and no client agents", &["no-server", "agent-not-registered"]),
     ("the alerts name causes, and leave latency and errors to each application", &["slow-commits", "stalled-commits", "failed-writes"]),
     ("no metric has the quantity", &["server-removed", "address-lost", "ignored-settings", "hold-missing", "plain-text", "packet-loss", "clock-skew", "registrations-refused", "replication-failing", "agents-attaching", "too-many-agents"]),

@@ -181,6 +181,27 @@ fn cut_and_lossy_paths_are_the_problems_of_the_servers_behind_them() {
 }
 
 #[test]
+fn a_refused_server_has_its_cause_and_no_advice_to_start_or_recover() {
+    let mut members = cluster(3);
+    figures(&mut members[1]).refused_peers = [0, 2].map(|id| (id, "too old".to_owned())).into();
+    // Both have just been corrected.
+    assert_eq!(found(&members), "healthy");
+    members[0].response = Response::Silent;
+    members[2].response = Response::Silent;
+    assert_eq!(
+        found(&members),
+        "critical no-quorum@ server-refused@s0 server-refused@s2"
+    );
+    assert_eq!(states(&members), ["refused", "follower", "refused"]);
+    let problems = assess("s1", &members, true).problems;
+    assert!(
+        problems[1].message.ends_with("from s1: too old"),
+        "{problems:?}"
+    );
+    assert!(!problems[0].remedy.contains("recover"), "{problems:?}");
+}
+
+#[test]
 fn a_server_that_answers_only_pings_counts_as_running() {
     for (only_pings_answered, responding, remedy) in [
         (ONLY_PINGS_MIN - 1, 1, "Start it"),
