@@ -89,14 +89,13 @@ impl Authority {
         files
     }
 
-    /// The body of a GET at an agent's HTTPS port 8501, for a client that knows it as `name` and presents `own`.
-    pub fn https_get(
+    /// A connection to an agent's HTTPS port 8501, of a client that knows it as `name` and presents `own`.
+    pub fn https_connect(
         &self,
         agent: &Server,
         name: &str,
         own: Option<&Issued>,
-        path: &str,
-    ) -> io::Result<String> {
+    ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
         let certificate = |file: &Path| CertificateDer::from_pem_file(file).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(certificate(&self.file)).unwrap();
@@ -113,7 +112,18 @@ impl Authority {
         let session = ClientConnection::new(config.into(), name.to_owned().try_into().unwrap());
         let socket = TcpStream::connect(agent.at(8501))?;
         socket.set_read_timeout(Some(PATIENCE))?;
-        let mut stream = StreamOwned::new(session.unwrap(), socket);
+        Ok(StreamOwned::new(session.unwrap(), socket))
+    }
+
+    /// The body of a GET on such a connection.
+    pub fn https_get(
+        &self,
+        agent: &Server,
+        name: &str,
+        own: Option<&Issued>,
+        path: &str,
+    ) -> io::Result<String> {
+        let mut stream = self.https_connect(agent, name, own)?;
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
         let response = io::read_to_string(stream)?;
         let (_, body) = response.split_once("\r\n\r\n").expect("a response");

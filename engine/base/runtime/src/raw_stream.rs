@@ -49,7 +49,8 @@ impl RawStream {
     ///
     /// # Errors
     /// When the kernel gives no ring.
-    pub(crate) fn new(socket: Socket) -> io::Result<Self> {
+    pub(crate) fn new(socket: impl Into<Arc<Socket>>) -> io::Result<Self> {
+        let socket = socket.into();
         let ring = reactor::ring()?;
         let is_tcp = || matches!(socket.protocol(), Ok(Some(Protocol::TCP)));
         Ok(Self {
@@ -57,7 +58,7 @@ impl RawStream {
             writable: Readiness::new(Rc::clone(&ring), Interest::Write),
             ring,
             drained: false,
-            socket: Arc::new(socket),
+            socket,
         })
     }
 

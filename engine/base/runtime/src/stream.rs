@@ -12,6 +12,7 @@ use std::{
     net::Shutdown,
     pin::Pin,
     rc::Rc,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
@@ -20,7 +21,10 @@ use futures_lite::{AsyncRead, AsyncWrite, future::poll_fn};
 use socket2::Socket;
 
 pub use crate::raw_stream::Outgoing;
-use crate::raw_stream::{NoWait, Polled, RawStream};
+use crate::{
+    raw_stream::{NoWait, Polled, RawStream},
+    security::Admitted,
+};
 
 /// Bytes that the kernel may hold without sending them, on a connection that [limits](Stream::limit_unsent) them.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
@@ -34,18 +38,24 @@ pub struct Stream {
     tls: Option<SharedSession>,
     /// Plaintext bytes that a pending write has encrypted.
     encrypted: usize,
+    admitted: Option<Arc<Admitted>>,
 }
 
 /// A connection that belongs to no executor, and can be sent to any.
 #[derive(Debug)]
 pub struct Detached {
-    socket: Socket,
+    socket: Arc<Socket>,
     tls: Option<Box<Session>>,
+    admitted: Option<Arc<Admitted>>,
 }
 
 impl From<Socket> for Detached {
     fn from(socket: Socket) -> Self {
-        Self { socket, tls: None }
+        Self {
+            socket: Arc::new(socket),
+            tls: None,
+            admitted: None,
+        }
     }
 }
 
@@ -55,9 +65,12 @@ impl Detached {
     /// # Errors
     /// When the kernel gives no ring.
     pub fn attach(self) -> io::Result<Stream> {
-        let mut stream = Stream::new(self.socket)?;
-        stream.tls = self.tls.map(|session| Rc::new(RefCell::new(session)));
-        Ok(stream)
+        Ok(Stream {
+            raw: RawStream::new(self.socket)?,
+            tls: self.tls.map(|session| Rc::new(RefCell::new(session))),
+            encrypted: 0,
+            admitted: self.admitted,
+        })
     }
 }
 
@@ -67,11 +80,7 @@ impl Stream {
     /// # Errors
     /// When the kernel gives no ring.
     pub fn new(socket: Socket) -> io::Result<Self> {
-        Ok(Self {
-            raw: RawStream::new(socket)?,
-            tls: None,
-            encrypted: 0,
-        })
+        Detached::from(socket).attach()
     }
 
     /// Moves the connection to a new descriptor, with its TLS session. On success the stream must be dropped.
@@ -82,10 +91,18 @@ impl Stream {
     /// # Panics
     /// If a write half shares the session.
     pub fn detach(&mut self) -> io::Result<Detached> {
-        let socket = self.socket().try_clone()?;
+        let socket = Arc::new(self.socket().try_clone()?);
+        let admitted = self.admitted.take();
+        if let Some(admitted) = &admitted {
+            admitted.follow(&socket);
+        }
         let owned = |session| Rc::into_inner(session).expect("no write half shares the session");
         let tls = self.tls.take().map(owned).map(RefCell::into_inner);
-        Ok(Detached { socket, tls })
+        Ok(Detached {
+            socket,
+            tls,
+            admitted,
+        })
     }
 
     /// The socket itself.
@@ -116,6 +133,11 @@ impl Stream {
 
     pub(crate) fn encrypt_with(&mut self, session: SharedSession) {
         self.tls = Some(session);
+    }
+
+    /// Keeps the connection's credentials for as long as it is open.
+    pub(crate) fn keep(&mut self, admitted: Arc<Admitted>) {
+        self.admitted = Some(admitted);
     }
 
     pub(crate) fn remote_certificate(&self) -> Option<Certificate> {

@@ -20,6 +20,7 @@
 //! | [`derived`] | the certificates that the cluster key implies, and the client key |
 //! | `connector` | starts the sessions of a client |
 //! | `policy` | starts an agent's sessions, and decides who may connect |
+//! | `withdrawal` | decides which open connections a reload ends |
 //! | `own` | verifies an agent's own certificates |
 //! | [`issue`] | signs a certificate, and verifies the result |
 //! | [`auto_encrypt`] | issues the certificates of client agents |
@@ -48,6 +49,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 pub mod verify;
+mod withdrawal;
 
 pub use connector::Connector;
 pub use error::{TlsError, TlsErrorKind};
@@ -55,6 +57,7 @@ pub use own::Finding;
 pub use policy::{Claim, Credentials, Policy, Port};
 pub use session::{HANDSHAKE_RECORD, Session};
 pub use settings::{Endpoint, KeySettings, Settings, Step, cipher_suite};
+pub use withdrawal::{Proof, Withdrawal};
 
 /// Whether a client with a CA or a certificate uses HTTPS at an address without a scheme.
 ///

@@ -103,8 +103,7 @@ impl Policy {
                 issues,
             )
         };
-        let keys = settings.key.iter();
-        let keys = keys.flat_map(|keys| std::iter::once(&keys.primary).chain(&keys.accepted));
+        let keys = settings.cluster_keys();
         Self {
             client_keys: keys.map(derived::client_public_key).collect(),
             https: PortConfigs::new(&settings.https, https),
@@ -224,13 +223,18 @@ impl Policy {
 
     /// The cause of a failed handshake at a server port, and the remedy under these settings.
     pub fn explain(&self, error: &TlsError) -> String {
+        let has_other_authority =
+            error.kind() == TlsErrorKind::UnknownAuthority || error.is_local_authority_unknown();
+        if !self.settings.is_derived && self.settings.key.is_some() && has_other_authority {
+            return format!(
+                "{error}. If the remote side has only the cluster key, move this agent's TLS files to tls.https"
+            );
+        }
         if !self.settings.is_derived {
             return error.to_string();
         }
         let why = match error.kind() {
-            kind if kind == TlsErrorKind::UnknownAuthority
-                || error.is_local_authority_unknown() =>
-            {
+            _ if has_other_authority => {
                 "the cluster key does not match, or the remote side uses TLS files; give all agents the \
                  same key, or list the other key in encrypt_accept"
             }

@@ -130,7 +130,12 @@ impl Session {
 
     /// The remote side's verified certificate, if it presented one.
     pub fn remote_certificate(&self) -> Option<&Certificate> {
-        self.connection.peer_certificates()?.first()
+        self.remote_chain().first()
+    }
+
+    /// That certificate and its intermediates.
+    pub(crate) fn remote_chain(&self) -> &[Certificate] {
+        self.connection.peer_certificates().unwrap_or_default()
     }
 
     /// Decrypts received bytes. After an error, the alert that explains it is ready to be flushed.

@@ -219,6 +219,12 @@ impl Settings {
         }
     }
 
+    /// The cluster keys that the agent accepts.
+    pub(crate) fn cluster_keys(&self) -> impl Iterator<Item = &ClusterKey> {
+        let keys = self.key.iter();
+        keys.flat_map(|keys| std::iter::once(&keys.primary).chain(&keys.accepted))
+    }
+
     /// Whether agents must prove a key to connect.
     pub fn requires_key(&self) -> bool {
         self.key.as_ref().is_some_and(|key| key.verify_incoming)

@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Weak},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -103,11 +103,10 @@ impl Security {
             let why = "plain text on the HTTPS port; connect with https://";
             return Err(DialError::Refused(why.into()));
         }
-        let session = self
-            .policy()
-            .accept(Port::Https)
-            .map_err(DialError::Refused)?;
-        handshake(stream, session, Some(&self.https_callers)).await
+        let policy = self.policy();
+        let session = policy.accept(Port::Https).map_err(DialError::Refused)?;
+        handshake(stream, session, Some(&self.https_callers)).await?;
+        self.admit(&policy, stream, Some(Port::Https), None)
     }
 
     /// Waits until a connection to the server port may begin its handshake, in a task that is not paced.
@@ -158,7 +157,10 @@ impl Security {
             {
                 return Err(refuse(stream, why).await);
             }
-            identify(&policy, stream, decoder).await
+            let caller = identify(&policy, stream, decoder).await?;
+            let key = caller.proved.as_ref().map(|(key, _)| key);
+            self.admit(&policy, stream, Some(Port::Rpc), key)?;
+            Ok(caller)
         };
         let timeout = policy.settings().rpc.handshake_timeout;
         let late = || match is_handshaking.get() {
@@ -208,22 +210,16 @@ impl Security {
             return None;
         }
         let name = Arc::new(name());
-        let mut noted = self.provisional.borrow_mut();
-        if noted.len() == noted.capacity() {
-            noted.retain(|name| name.strong_count() > 0);
-            // The next sweep then follows as many callers again.
-            let open = noted.len();
-            noted.reserve(open);
-        }
-        noted.push(Arc::downgrade(&name));
+        self.provisional.add(&name);
         Some(name)
     }
 
     /// The names of the connected callers that lack a certificate or the key.
     pub fn provisional_callers(&self) -> BTreeSet<String> {
-        let noted = self.provisional.borrow();
-        let open = noted.iter().filter_map(Weak::upgrade);
-        open.map(Arc::unwrap_or_clone).collect()
+        self.provisional
+            .values()
+            .map(Arc::unwrap_or_clone)
+            .collect()
     }
 
     /// Whether a handshake may have failed only because the CA of `auto_encrypt` is not loaded yet.

@@ -9,9 +9,11 @@
 //! | `challenge` | the frames that prove the cluster key |
 //! | `outgoing` | dials a server port, up to the exchange of Hello frames |
 //! | `incoming` | the same for a connection that a port has accepted |
+//! | `admitted` | closes the open connections of a withdrawn CA or key |
 //!
 //! Invariant: no Hello is acted on before its sender has shown the credentials that the settings require.
 
+mod admitted;
 mod callers;
 mod challenge;
 mod failures;
@@ -23,16 +25,18 @@ mod outgoing;
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
-    sync::Weak,
     time::Duration,
 };
 
 use crate::timer::sleep;
+pub(crate) use admitted::Admitted;
+use admitted::{OpenList, close_withdrawn};
 use callers::Callers;
 pub use callers::Place;
 pub use curia_tls::{Claim, auto_encrypt};
 use curia_tls::{
-    Endpoint, Policy, Settings,
+    Endpoint, Policy, Port, Proof, Settings, Withdrawal,
+    cluster_key::ClusterKey,
     expiry::{Validity, validities},
     pem::Identity,
 };
@@ -40,7 +44,7 @@ use futures_lite::FutureExt;
 pub use incoming::Caller;
 pub use outgoing::Answered;
 
-use crate::{clock::unix_time, notify::Signal};
+use crate::{clock::unix_time, dial::DialError, notify::Signal, stream::Stream, task::JoinHandle};
 
 /// Between two checks of the certificates' expiry.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -61,7 +65,8 @@ pub struct Security {
     https_callers: Rc<Callers>,
     rpc_callers: Rc<Callers>,
     /// See [`Self::provisional_callers`]. A connection owns its name, on whichever executor it is served.
-    provisional: RefCell<Vec<Weak<String>>>,
+    provisional: OpenList<String>,
+    admitted: OpenList<Admitted>,
     handshakes_dialled: Cell<u64>,
     reloaded: Signal,
 }
@@ -76,18 +81,55 @@ impl Security {
             policy: RefCell::new(Rc::new(Policy::new(settings.clone()))),
             https_callers: Callers::of_https(),
             rpc_callers: Callers::of_server_port(),
-            provisional: RefCell::default(),
+            provisional: OpenList::new(),
+            admitted: OpenList::new(),
             handshakes_dialled: Cell::new(0),
             reloaded: Signal::default(),
         })
     }
 
-    /// Applies reloaded settings to the connections made from now on.
-    pub fn configure(&self, settings: &Settings) {
-        if self.settings.replace(settings.clone()) != *settings {
-            self.renew_policy();
-            self.reloaded.notify();
+    /// Applies reloaded settings. If they lack a former CA or cluster key, a task closes its connections, and is returned.
+    pub fn configure(&self, settings: &Settings) -> Option<JoinHandle<()>> {
+        if self.settings.replace(settings.clone()) == *settings {
+            return None;
         }
+        let before = self.policy();
+        self.renew_policy();
+        self.reloaded.notify();
+        let withdrawal = Withdrawal::between(before.settings(), self.policy().settings())?;
+        let closing = close_withdrawn(self.admitted.values(), withdrawal);
+        Some(crate::spawn_local(closing).detach())
+    }
+
+    /// Lists a connection that `policy` has verified, and that `port` has accepted or else this agent has dialled.
+    ///
+    /// # Errors
+    /// [`DialError::Closed`] if a reload has withdrawn its CA or its `key` during the handshake.
+    fn admit(
+        &self,
+        policy: &Rc<Policy>,
+        stream: &mut Stream,
+        port: Option<Port>,
+        key: Option<&ClusterKey>,
+    ) -> Result<(), DialError> {
+        let proof = match stream.session() {
+            Some(session) => Proof::new(port, Some(&session.borrow()), key),
+            None => Proof::new(port, None, key),
+        };
+        let Some(proof) = proof else {
+            return Ok(());
+        };
+        let current = self.policy();
+        if !Rc::ptr_eq(policy, &current)
+            && let Some(withdrawal) = Withdrawal::between(policy.settings(), current.settings())
+            && withdrawal.ends(&proof)
+        {
+            return Err(DialError::Closed);
+        }
+        let admitted = Admitted::new(proof, stream.weak_socket());
+        self.admitted.add(&admitted);
+        stream.keep(admitted);
+        Ok(())
     }
 
     /// Sets the CA of `auto_encrypt`. A server admits the client agents that have its certificates, and a client

@@ -60,13 +60,16 @@ impl Security {
         if datacenter.is_some() {
             self.note_server(address.ip());
         }
+        let policy = self.policy();
         let answered = self
-            .dial_with(&self.policy(), address, bind, datacenter, hello, patience)
+            .dial_with(&policy, address, bind, datacenter, hello, patience)
             .await;
         if let Err(DialError::Refused(_)) = answered {
             self.was_refused.set(true);
         }
-        answered
+        let mut answered = answered?;
+        self.admit(&policy, &mut answered.stream, None, key_to_prove(&policy))?;
+        Ok(answered)
     }
 
     /// Sends `hello` to a server without the certificate of `auto_encrypt`, which may have expired, and returns the
@@ -145,6 +148,11 @@ fn lacks_client_ca(policy: &Policy, error: &std::io::Error) -> bool {
             .is_some_and(curia_tls::auto_encrypt::is_issued)
 }
 
+fn key_to_prove(policy: &Policy) -> Option<&ClusterKey> {
+    let keys = policy.settings().key.as_ref()?;
+    keys.verify_outgoing.then_some(&keys.primary)
+}
+
 async fn introduce(
     policy: &Policy,
     mut stream: Stream,
@@ -165,11 +173,9 @@ async fn introduce(
         }
     }
     let mut decoder = FrameDecoder::new(limits::FRAME_BYTES_MAX);
-    let (hello, key) = (encoded(hello), policy.settings().key.as_ref());
-    let answer = match key.filter(|key| key.verify_outgoing) {
-        Some(key) => {
-            exchange_with_proofs(&mut stream, &mut decoder, &key.primary, &hello, patience).await?
-        }
+    let hello = encoded(hello);
+    let answer = match key_to_prove(policy) {
+        Some(key) => exchange_with_proofs(&mut stream, &mut decoder, key, &hello, patience).await?,
         None => exchange(&mut stream, &mut decoder, &hello, patience).await?,
     };
     if answer.kind != FrameKind::Hello {

@@ -11,8 +11,8 @@ use std::{
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use crate::{
-    Claim, Credentials, Endpoint, KeySettings, Policy, Port, Session, Settings, cipher_suite,
-    cluster_key::ClusterKey, pem::Identity,
+    Claim, Credentials, Endpoint, KeySettings, Policy, Port, Proof, Session, Settings, Withdrawal,
+    cipher_suite, cluster_key::ClusterKey, pem::Identity,
 };
 
 struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -84,6 +84,46 @@ fn handshake(
         errors[0].extend(deliver(&mut server, &mut client).err());
     }
     ([client, server], errors)
+}
+
+#[test]
+fn only_the_removal_of_its_own_ca_or_key_ends_a_connection() {
+    // Only the signature tells these CAs apart.
+    let [ca, namesake] = ["ca", "ca"].map(Authority::new);
+    let agent = ca.agent("server.dc1.consul");
+    let ([dialled, accepted], _) = handshake(&agent, &agent, Some("dc1"));
+    let mut before = Settings {
+        key: key(true),
+        ..agent.settings().clone()
+    };
+    before.rpc.authorities.push(namesake.0.der().clone());
+    let proved = before.key.as_ref().map(|keys| &keys.primary);
+    let proofs = [
+        Proof::new(None, Some(&dialled), None),
+        Proof::new(Some(Port::Rpc), Some(&accepted), None),
+        Proof::new(Some(Port::Https), Some(&accepted), None),
+        Proof::new(Some(Port::Rpc), None, proved),
+    ]
+    .map(Option::unwrap);
+    let ended = |change: fn(&mut Settings)| {
+        let mut now = before.clone();
+        change(&mut now);
+        let withdrawal = Withdrawal::between(&before, &now)?;
+        Some(proofs.each_ref().map(|proof| withdrawal.ends(proof)))
+    };
+    assert_eq!(ended(|now| now.rpc.authorities.reverse()), None);
+    assert_eq!(
+        ended(|now| now.rpc.authorities.truncate(1)),
+        Some([false; 4])
+    );
+    assert_eq!(
+        ended(|now| drop(now.rpc.authorities.remove(0))),
+        Some([true, true, false, false])
+    );
+    assert_eq!(
+        ended(|now| now.key = key(true)),
+        Some([false, false, false, true])
+    );
 }
 
 #[test]

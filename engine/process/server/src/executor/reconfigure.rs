@@ -11,7 +11,7 @@ use curia_config::{Changes, changes::InForce};
 use curia_io::{Interest, Readiness};
 use curia_membership::{Profile, hold};
 use curia_registry::configured::Configured;
-use curia_runtime::reactor;
+use curia_runtime::{reactor, task::JoinHandle};
 use curia_shard::{CompactionBounds, Event};
 
 use super::Executor;
@@ -53,24 +53,27 @@ impl Executor {
         let read = self.reloader.run(move || reload.read_again()).await;
         let Reloaded { in_force, result } =
             read.map_err(|error| format!("cannot read the configuration: {error}"))??;
-        self.configure(&in_force);
-        (self.core_channels).run_on_others(move |other: Rc<Self>| other.configure(&in_force));
+        let closing = self.configure(&in_force);
+        (self.core_channels).run_on_others(move |other: Rc<Self>| drop(other.configure(&in_force)));
+        if let Some(closing) = closing {
+            closing.await;
+        }
         result
     }
 
-    /// Applies the reloadable settings.
-    fn configure(&self, in_force: &Arc<InForce>) {
+    /// Applies the reloadable settings. Returns the task that closes the connections of a removed CA or key, if any.
+    fn configure(&self, in_force: &Arc<InForce>) -> Option<JoinHandle<()>> {
         // Concurrent reloads may arrive in either order.
         let applied = self.reloaded.borrow().as_ref().map(|last| last.generation);
         if applied >= Some(in_force.generation) {
-            return;
+            return None;
         }
         self.reloaded.replace(Some(Arc::clone(in_force)));
         self.held_level.set(hold::level(&in_force.config.node_meta));
         let http = in_force.config.http;
         self.configure_http(&in_force.config);
         self.configure_dns(&in_force.config);
-        (self.greeter.security).configure(&in_force.config.security.settings);
+        let closing = (self.greeter.security).configure(&in_force.config.security.settings);
         (self.watched_paths).replace(in_force.config.watched_paths.clone());
         self.reconfigured.notify();
         self.clients.set_max(http.client_connections_max);
@@ -84,6 +87,7 @@ impl Executor {
             curia_runtime::spawn_local(async move { agent.configure(&meta, all).await }).detach();
         }
         self.configure_shards(in_force);
+        closing
     }
 
     /// Passes the reloadable settings to this executor's shards, if it has any.

@@ -18,7 +18,7 @@ pub(super) enum Step {
     Trust,
     Use,
     Drop,
-    /// Open connections outlive their certificates.
+    /// A server of release 0.10 keeps the open connections of a dropped CA.
     Restart,
     /// Last, because until now a stolen server could have replicated the new secrets.
     Tokens,
