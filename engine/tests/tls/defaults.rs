@@ -111,6 +111,18 @@ fn an_agent_beyond_loopback_or_with_acls_needs_a_key_or_mutual_tls() {
             Some("verify by default"),
         ),
         (
+            files(json!({"cert_file": of_client.cert, "key_file": of_client.key, "encrypt": key})),
+            Some(
+                "key_file to tls.https, so that a cluster key protects the server port. Otherwise create a certificate with that name\n",
+            ),
+        ),
+        (
+            server(
+                json!({"verify_incoming": true, "encrypt": key, "tls": {"https": {"cert_file": own.cert}}}),
+            ),
+            Some("move this key to tls.https"),
+        ),
+        (
             server(json!({"cert_file": own.cert, "key_file": own.key, "encrypt": key})),
             Some("move them to tls.https"),
         ),
@@ -175,12 +187,82 @@ fn stored_key(agent: &Server) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
-#[test]
-fn a_lone_server_generates_a_key_until_another_agent_is_on_record() {
+fn former_keys(agent: &Server) -> Vec<String> {
+    let read = |number| fs::read_to_string(agent.data.join(format!("cluster.key.former-{number}")));
+    let texts = (1..).map_while(|number| read(number).ok());
+    texts.map(|text| text.trim().to_owned()).collect()
+}
+
+/// A lone server that has generated its key, and its configuration.
+fn lone_server() -> (Group, Value) {
     let mut group = Group::with_defaults();
     let acl = json!({"acl": {"enabled": true, "default_policy": "allow"}});
     group.add_plain(&["-bootstrap".to_owned()]);
     group.start_with(&acl);
+    (group, acl)
+}
+
+#[test]
+fn a_key_that_another_one_displaces_stays_in_the_data_directory() {
+    let (mut group, acl) = lone_server();
+    let file = group.home().join("key");
+    let server = &mut group[0];
+    let [own, second, third] = [stored_key(server).unwrap(), keygen(), keygen()];
+    server.kill();
+    server.configure(&merged(&acl, json!({"encrypt": second})));
+    server.start();
+    server.wait_for_log("agent running");
+    assert_eq!(former_keys(server), [&*own]);
+    server.wait_for_log("which is now in");
+
+    fs::write(&file, &third).unwrap();
+    for key in [json!(own), json!(second), json!({"file": file})] {
+        server.configure(&merged(&acl, json!({"encrypt": key})));
+        server.put_until_ok("/v1/agent/reload", "");
+    }
+    assert_eq!(former_keys(server), [own, second]);
+
+    // A generated key must not take the place of the one in force.
+    server.configure(&acl);
+    let said = server.put_any("/v1/agent/reload", "").text();
+    assert!(said.contains("set encrypt again"), "{said}");
+}
+
+#[test]
+fn a_key_or_step_that_cannot_be_stored_does_not_take_effect() {
+    let (mut group, acl) = lone_server();
+    let server = &mut group[0];
+    let own = stored_key(server);
+    // Each write begins by removing this name.
+    for name in ["cluster.key.tmp", "server-port.tmp"] {
+        fs::create_dir_all(server.data.join(name).join("in the way")).unwrap();
+    }
+    server.configure(&merged(&acl, json!({"encrypt": keygen()})));
+    let said = server.put_any("/v1/agent/reload", "").text();
+    assert!(
+        said.contains("cannot update") && said.contains("cluster.key"),
+        "{said}"
+    );
+    server.kill();
+    for (more, file) in [
+        (json!({"encrypt": keygen()}), "cluster.key: "),
+        (json!({"server_port_tls": "dial"}), "server-port: "),
+    ] {
+        server.configure(&merged(&acl, more));
+        let (status, log) = server.run_to_its_end();
+        assert!(!status.success() && log.contains(file), "{log}");
+    }
+    assert_eq!(stored_key(server), own);
+
+    // The same settings need no write.
+    server.configure(&acl);
+    server.start();
+    server.put_until_true("/v1/kv/a", "1");
+}
+
+#[test]
+fn a_lone_server_generates_a_key_until_another_agent_is_on_record() {
+    let (mut group, acl) = lone_server();
     let file = group[0].data.join("cluster.key");
     group[0].wait_for_log(&format!("generated a cluster key in {}", file.display()));
     let key = stored_key(&group[0]).unwrap();
@@ -256,6 +338,7 @@ fn the_key_is_stored_and_survives_an_empty_value() {
             server.start();
             server.put_until_true("/v1/kv/b", "1");
             assert_eq!(stored_key(server).as_ref(), Some(primary));
+            assert_eq!(former_keys(server), [""; 0]);
         }
     }
 

@@ -7,4 +7,6 @@ mod checks;
 mod defaults;
 mod https;
 mod links;
+mod refusals;
 mod server_port;
+mod withdrawal;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use curia_tls::auto_encrypt::AutoEncrypt;
-pub use curia_tls::{Settings, Step};
+pub use curia_tls::{Settings, Step, derived::Issuer};
 
 use crate::{
     AgentConfig, HttpAddress,
@@ -14,6 +14,10 @@ use crate::{
 pub const KEY_VARIABLE: &str = "CURIA_CLUSTER_KEY";
 /// The file in the data directory with the cluster key.
 pub const KEY_FILE: &str = "cluster.key";
+/// With a number, the files in the data directory with the stored keys that an unrelated key has displaced.
+pub const FORMER_KEY_PREFIX: &str = "cluster.key.former-";
+/// The file in the data directory with the [`Issuer`] of the last start or reload.
+pub const ISSUER_FILE: &str = "server-port-issuer";
 /// The empty file in the data directory that records that the agent has run with a cluster key. Release 0.9 then
 /// refuses to start without one.
 pub const KEY_MARKER_FILE: &str = "had-cluster-key";

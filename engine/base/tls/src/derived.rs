@@ -16,9 +16,13 @@ use std::{fmt, sync::Arc};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
+    KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
 };
-use rustls::{pki_types::DnsName, sign::CertifiedKey};
+use rustls::{
+    CertificateError,
+    pki_types::{DnsName, UnixTime},
+    sign::CertifiedKey,
+};
 
 use crate::{
     chain::{Authorities, Usage},
@@ -108,7 +112,7 @@ impl ClientKey {
         let authority = Certificate::from(authority.to_vec());
         let identity = identity(certificate.to_vec().into(), pkcs8)?;
         // A changed character would otherwise show only as a refused handshake.
-        let any_time = rustls::pki_types::UnixTime::since_unix_epoch(Default::default());
+        let any_time = UnixTime::since_unix_epoch(Default::default());
         Authorities::new(std::slice::from_ref(&authority))
             .verify(&identity.chain()[0], &[], Usage::Client, any_time)
             .ok()?;
@@ -160,14 +164,72 @@ impl Authority {
     }
 
     fn issue(&self, params: &CertificateParams, own: &KeyPair) -> Identity {
-        let issuer = Issuer::from_params(&self.params, &self.key);
+        let issuer = rcgen::Issuer::from_params(&self.params, &self.key);
         let signed = params.signed_by(own, &issuer);
         let certificate = signed.expect("the names have been checked").into();
         identity(certificate, own.serialized_der()).expect("the certificate is for this key")
     }
 }
 
+/// Where the certificates of a server port come from. Agents with different issuers refuse each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Issuer {
+    /// The cluster key.
+    Key,
+    /// A CA of the operator's.
+    Files,
+}
+
+impl Issuer {
+    /// Its name in the data directory.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Files => "files",
+        }
+    }
+
+    /// The issuer with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        let mut all = [Self::Key, Self::Files].into_iter();
+        all.find(|issuer| issuer.name() == name)
+    }
+}
+
 impl Settings {
+    /// `None` for a server port without certificates, and for files of the key's CA, which lead from one issuer to the other.
+    pub fn issuer(&self) -> Option<Issuer> {
+        if self.is_derived {
+            return Some(Issuer::Key);
+        }
+        let has_files = self.rpc.identity.is_some() || !self.rpc.authorities.is_empty();
+        let fits_key = |key| {
+            let authority = Authority::of(key).certificate();
+            let is_issued_by = |own: &Identity, trusted: &[Certificate]| {
+                let (leaf, intermediates) = (&own.chain()[0], &own.chain()[1..]);
+                let authorities = Authorities::new(trusted);
+                let verified =
+                    authorities.verify(leaf, intermediates, Usage::Client, UnixTime::now());
+                // Another defect, such as an expiry, has its own message.
+                verified != Err(CertificateError::UnknownIssuer)
+            };
+            let own = self.rpc.identity.as_ref();
+            is_issued_by(&ClientKey::of(key).identity, &self.rpc.authorities)
+                && own.is_none_or(|own| is_issued_by(own, &[authority]))
+        };
+        (has_files && !self.cluster_keys().any(fits_key)).then_some(Issuer::Files)
+    }
+
+    /// Whether `text` is one of the keys that the agent accepts, or the other kind of key of the same cluster.
+    pub fn accepts_key(&self, text: &str) -> bool {
+        let Ok(authority) = Key::parse(text).map(|key| key.authority()) else {
+            return false;
+        };
+        let mut keys = self.cluster_keys();
+        (self.is_derived && self.rpc.authorities.contains(&authority))
+            || keys.any(|key| Authority::of(key).certificate() == authority)
+    }
+
     /// Gives the server port the certificates of `primary`, and lets it trust the CAs of all the keys. `server_of` is
     /// a server's datacenter, and `None` for a client agent.
     ///

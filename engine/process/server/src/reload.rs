@@ -85,7 +85,12 @@ impl Reload {
         if let Some(why) = tls.objection_to(&new.security.settings, is_server) {
             return Err(why);
         }
-        if tls.key.is_some() && new.security.stored_key == StoredKey::None {
+        let lacks_key = match new.security.stored_key {
+            StoredKey::None => true,
+            StoredKey::Generated(_) => !tls.has_keys_of(&new.security.settings),
+            StoredKey::Given(_) | StoredKey::Elsewhere(_) | StoredKey::Named => false,
+        };
+        if tls.key.is_some() && lacks_key {
             return Err(
                 "encrypt is not set, but this agent runs with a cluster key: set encrypt again"
                     .to_owned(),
@@ -94,6 +99,9 @@ impl Reload {
         for warning in &new.warnings {
             log::warn!(target: "agent", "{warning}");
         }
+        let mut reloaded = in_force.config.clone();
+        let changes = reloaded.reload(new.clone());
+        cluster_key::store(&reloaded, &self.data_dir)?;
         (self.audit.configure(new.audit.as_ref()))
             .map_err(|error| format!("audit: cannot start a thread: {error}"))?;
         if in_force.config.audit.is_some() && new.audit.is_none() {
@@ -102,8 +110,7 @@ impl Reload {
         self.ignored().awaiting_restart = in_force.config.awaiting_restart(&new);
         self.ignored().unusable.clone_from(&new.ignored_settings);
         let waiting = in_force.config.protections_awaiting_restart(&new);
-        let changes = in_force.config.reload(new);
-        cluster_key::store(&in_force.config, &self.data_dir);
+        in_force.config = reloaded;
         in_force.generation += 1;
         monitor::set_level(in_force.config.log_level);
         log_changes(&changes);

@@ -112,7 +112,7 @@ pub fn run_agent(
     let (listeners, _socket_files) =
         ports.map_or_else(|| listen(&mut config, &mut closed_ports), Ok)?;
     https::warn_of_exposure(&config);
-    cluster_key::store(&config, data.path());
+    cluster_key::store(&config, data.path())?;
     cluster_key::announce(&config, data.path());
     let _pid_file = PidFile::write(config.pid_file.as_deref())?;
     let watches = Watches::start(&config, descriptors).context("watches: cannot start a thread")?;

@@ -40,7 +40,8 @@ impl Entry {
             "identity.json" | "images" | "events.json" | "left.json" | "forked" | "wan.json"
             | "known-servers" | "standby.json" | "had-cluster-key" | "memory-only-warns"
             | "last-served" | "server-port" | "watches.sock" => Self::Data,
-            "acl-mode" | "owner.key" | "last-reload" => Self::Data,
+            "acl-mode" | "owner.key" | "last-reload" | "server-port-issuer" => Self::Data,
+            _ if is_numbered("cluster.key.former-") => Self::Preparation,
             _ if is_numbered("log-") || is_numbered(crate::origin::PREFIX) => Self::Data,
             "serf" if path.is_dir() => Self::OtherStore("Consul"),
             "raft" if path.join("raft.db").exists() || path.join("wal").exists() => {

@@ -104,6 +104,9 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
     out.warnings.extend(missing_agent_token(&config));
     super::unsupported::examine(&layer, &config, &mut out.warnings);
     // After another error, the key may only be unread.
+    if out.errors.is_empty() {
+        out.or(server_port::check_issuer(&config).map_err(ConfigError), ());
+    }
     if purpose != Purpose::Reload && out.errors.is_empty() {
         out.or(server_port::check(&layer, &config).map_err(ConfigError), ());
         out.or(super::host::check_durable(&config), ());

@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr};
 use curia_cluster::identity;
 use curia_config::{
     AgentConfig, DataDir,
-    security::{KEY_MARKER_FILE, STEPS_FILE, Steps},
+    security::{ISSUER_FILE, Issuer, KEY_MARKER_FILE, STEPS_FILE, Steps},
 };
 use curia_membership::{
     clients::{KNOWN_SERVERS_FILE, KnownServers},
@@ -26,6 +26,7 @@ pub(super) struct LastStart {
     /// `None` if release 0.9 or an earlier one has made the last start.
     pub(super) steps: Option<Steps>,
     pub(super) had_key: bool,
+    pub(super) issuer: Option<Issuer>,
 }
 
 impl LastStart {
@@ -51,6 +52,7 @@ impl LastStart {
             servers: known.servers().to_vec(),
             steps: Steps::decode(&text(STEPS_FILE)),
             had_key: dir.join(KEY_MARKER_FILE).exists(),
+            issuer: Issuer::named(&text(ISSUER_FILE)),
         }
     }
 }

@@ -30,6 +30,10 @@ use super::{
 /// Shortest `auto_encrypt.cert_ttl`.
 const CERT_TTL_MIN: Duration = Duration::from_secs(10);
 
+/// The remedy for a certificate that does not fit the server port. It gives up no protection.
+pub(super) const ONLY_FOR_HTTPS: &str = "If it is meant only for HTTPS, move ca_file, cert_file and key_file to tls.https, \
+    so that a cluster key protects the server port";
+
 /// The keys of one kind of port.
 #[derive(Clone, Copy)]
 struct Section<'a> {
@@ -88,9 +92,15 @@ impl<'a> Section<'a> {
             let has_certificate = endpoint.identity.is_some() || requests_certificate(self.layer);
             let is_complete = !endpoint.authorities.is_empty() && has_certificate;
             if !is_complete && out.errors.len() == errors_before {
+                let has_https_files = self.layer.nonempty_text("tls.https.cert_file").is_some();
+                let or_move = if self.short == "rpc" && has_https_files {
+                    ", or move this key to tls.https if it is meant only for HTTPS"
+                } else {
+                    ""
+                };
                 out.error(format!(
                     "{origin}: verifying connections needs a CA and a certificate: set ca_file, \
-                     cert_file and key_file"
+                     cert_file and key_file{or_move}"
                 ));
             }
         }
@@ -358,7 +368,7 @@ fn read_auto_encrypt(layer: &Layer, is_server: bool, settings: &mut Settings, ou
 fn verify_own(layer: &Layer, settings: &Settings, is_server: bool, out: &mut Findings) {
     let shown = (settings.rpc.identity.clone()).filter(|_| settings.verify_outgoing);
     if let Some(Err(error)) = shown.map(Identity::for_agents) {
-        return out.error(error.to_string());
+        return out.error(format!("{error}. {ONLY_FOR_HTTPS}"));
     }
     let has_peers = match layer.number("bootstrap_expect").map_or(0, |it| it.value) {
         0 if layer.dev || layer.is_on("bootstrap") => false,
@@ -366,9 +376,14 @@ fn verify_own(layer: &Layer, settings: &Settings, is_server: bool, out: &mut Fin
         expected => expected > 1,
     };
     for finding in settings.verify_own(is_server) {
-        match finding.is_fatal && is_server && has_peers {
-            true => out.error(finding.text),
-            false => out.warnings.push(finding.text),
+        let mut text = finding.text;
+        if finding.is_fatal {
+            text += &format!(". {ONLY_FOR_HTTPS}");
+        }
+        if finding.is_fatal && is_server && has_peers {
+            out.error(text);
+        } else {
+            out.warnings.push(text);
         }
     }
 }
@@ -475,7 +490,8 @@ fn complete_for_server(datacenter: &str, settings: &mut Settings, out: &mut Find
         Some(own) if settings.verify_server_hostname && !has_name(&own.chain()[0], &name) => {
             out.warnings.push(format!(
                 "{} is not valid for the name {name}, so other agents will refuse this server: \
-                 create a certificate with that subject alternative name, as does `curia tls cert create -server -dc={datacenter}`",
+                 create a certificate with that subject alternative name, as does `curia tls cert create -server -dc={datacenter}`. \
+                 {ONLY_FOR_HTTPS}",
                 own.file.display()
             ));
         }

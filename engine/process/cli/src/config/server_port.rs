@@ -8,19 +8,20 @@
 //!
 //! The address that the port binds decides, never the caller's: behind a port forwarder, every caller is local.
 //! An agent of a running cluster may also change each protection by only one step, or the others would refuse it.
+//! Nor may it change between the certificates of the key and those of another CA in one step.
 
 use std::net::{IpAddr, SocketAddr};
 
 use curia_config::{
     AgentConfig, BootstrapMode,
-    security::{KEY_FILE, KEY_MARKER_FILE, KEY_VARIABLE, Step, Steps},
+    security::{Issuer, KEY_FILE, KEY_MARKER_FILE, KEY_VARIABLE, Step, Steps},
 };
 use curia_tls::verify::{has_name, server_name};
 
 use super::{
     last_start::LastStart,
     layer::Layer,
-    security::{explicit_tls_step, is_server_name_implied},
+    security::{ONLY_FOR_HTTPS, explicit_tls_step, is_server_name_implied},
 };
 
 const OPT_OUT: &str =
@@ -85,6 +86,36 @@ pub(super) fn check(layer: &Layer, config: &AgentConfig) -> Result<(), String> {
     } else {
         change.check_for_server()
     }
+}
+
+/// Refuses certificates whose CA the other agents do not trust, as far as the last start tells.
+pub(super) fn check_issuer(config: &AgentConfig) -> Result<(), String> {
+    let security = &config.security;
+    if security.insecure.server_port || security.step == Some(Step::Require) {
+        return Ok(());
+    }
+    let last = LastStart::read(config);
+    if !last.has_others || last.steps.is_none_or(|steps| steps.tls < Step::Dial) {
+        return Ok(());
+    }
+    let (change, remedy) = match (last.issuer, security.settings.issuer()) {
+        (Some(Issuer::Key), Some(Issuer::Files)) => (
+            "has run with the certificates of its cluster key, and would now use TLS files of another CA",
+            "If the files are meant for HTTPS, move ca_file, cert_file and key_file to tls.https. To change the cluster \
+             to your own CA, first give each agent files of the key's CA (`curia tls ca create -from-cluster-key`), \
+             and then replace that CA.",
+        ),
+        (Some(Issuer::Files), Some(Issuer::Key)) => (
+            "has run with TLS files, and would now use the certificates of its cluster key",
+            "Set ca_file, cert_file and key_file in tls.defaults or tls.internal_rpc again. To do without them, first \
+             replace their CA with the key's (`curia tls ca create -from-cluster-key`).",
+        ),
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "this agent {change}, which cuts it off from the other agents. {remedy} If all other agents are stopped or \
+         have made this change, set server_port_tls = \"require\" for one start."
+    ))
 }
 
 /// Whether this is a server that has, and looks for, no other agent.
@@ -190,9 +221,14 @@ fn check_server_name(layer: &Layer, config: &AgentConfig) -> Result<(), String> 
     let is_implied = settings.verify_server_hostname && is_server_name_implied(layer);
     match &settings.rpc.identity {
         Some(own) if !config.is_client && is_implied && !has_name(&own.chain()[0], &name) => {
+            let last_resort = if settings.key.is_some() {
+                ""
+            } else {
+                ", or else set verify_server_hostname = false on all agents"
+            };
             Err(format!(
-                "{} is not valid for the name {name}, which the other agents verify by default: create a \
-                 certificate with that name, or set verify_server_hostname = false on all agents",
+                "{} is not valid for the name {name}, which the other agents verify by default. {ONLY_FOR_HTTPS}. \
+                 Otherwise create a certificate with that name{last_resort}",
                 own.file.display()
             ))
         }
