@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::checks::{register, wait_for_result};
 use crate::{
-    cluster::{acl::configured, group::Group},
+    cluster::{acl::configured, group::Group, network::Network},
     tls_support::{certified, provider},
 };
 
@@ -98,6 +98,32 @@ fn a_udp_check_sends_again_until_its_timeout() {
     // It keeps its port, and refuses the next datagram.
     service.connect(address).unwrap();
     wait_for_result(&group[0], "dies", "critical", "read udp");
+}
+
+#[test]
+fn a_udp_check_fails_if_no_machine_has_its_address() {
+    let Some(_network) = Network::enter() else {
+        return;
+    };
+    let ip = |line: &str| curia_harness::tool("ip", &Vec::from_iter(line.split(' ')));
+    if let Err(error) = ip("link add name near up type veth peer name far") {
+        return curia_testing::skip(format!("needs veth devices: {error}"));
+    }
+    ip("link set far up").unwrap();
+    ip("address add 192.0.2.1/24 dev near").unwrap();
+    let mut absent = vec![("v4", "192.0.2.2:7000")];
+    if ip("address add 2001:db8::1/64 dev near nodad").is_ok() {
+        absent.push(("v6", "[2001:db8::2]:7000"));
+    }
+    let group = configured(1, &json!({}));
+    for (name, address) in &absent {
+        let check = json!({"UDP": address, "Timeout": "1h", "Status": "passing"});
+        assert_eq!(register(&group[0], name, check).0, 200);
+    }
+    for (name, _) in absent {
+        let output = wait_for_result(&group[0], name, "critical", "read udp");
+        assert!(output.ends_with("no route to host"), "{output}");
+    }
 }
 
 /// Sends its settings, acknowledges each PING, resets a request with a body, and answers any other with 200.

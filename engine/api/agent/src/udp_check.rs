@@ -1,10 +1,11 @@
 //! Runs a UDP health check once.
 //!
 //! A run sends empty datagrams. Many UDP services never answer, so silence until the timeout passes, as Consul
-//! documents it. Only an error fails the check, usually the host's report that nothing listens on the port.
+//! documents it. Only an error fails the check, usually the host's report that nothing listens on the port, or
+//! the report of a router or of this kernel that the host is unreachable.
 //!
 //! Linux sends another machine only one such report per second, for all its ports together. So after a refusal, the
-//! checks of that host take turns, and silence passes only if it has lasted for a whole turn. The wait for a turn
+//! checks of that host take turns, and silence passes only if it has also lasted for a whole turn. The wait for a turn
 //! does not count towards the timeout, and leaves the check's status as it is.
 
 use std::{
@@ -12,7 +13,7 @@ use std::{
     collections::HashMap,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
-    os::fd::OwnedFd,
+    os::fd::{AsRawFd, OwnedFd},
     rc::Rc,
     time::{Duration, Instant},
 };
@@ -71,24 +72,31 @@ impl Host {
         timeout: Duration,
         mut ask: impl AsyncFnMut(Duration) -> Option<io::Result<()>>,
     ) -> io::Result<()> {
-        let started = Instant::now();
         let note_refusal = |_: &io::Error| self.refused_at.set(Some(Instant::now()));
-        while !self.is_rate_limited() {
-            let left = timeout.saturating_sub(started.elapsed());
-            if let Some(result) = ask(left.min(RESEND_INTERVAL)).await {
-                return result.inspect_err(note_refusal);
+        let mut left = timeout;
+        let mut has_had_turn = false;
+        loop {
+            if self.is_rate_limited() && !has_had_turn {
+                let _turn = self.turn.acquire_permit(1).await;
+                for _ in 0..TURN_DATAGRAMS {
+                    if let Some(result) = ask(TURN_INTERVAL).await {
+                        return result.inspect_err(note_refusal);
+                    }
+                    left = left.saturating_sub(TURN_INTERVAL);
+                }
+                has_had_turn = true;
+            } else {
+                let wait = left.min(RESEND_INTERVAL);
+                if let Some(result) = ask(wait).await {
+                    return result.inspect_err(note_refusal);
+                }
+                left -= wait;
             }
-            if left <= RESEND_INTERVAL && !self.is_rate_limited() {
+            // A turn alone is shorter than the 3 s in which the kernel gives up on a neighbour.
+            if left.is_zero() && (has_had_turn || !self.is_rate_limited()) {
                 return Ok(());
             }
         }
-        let _turn = self.turn.acquire_permit(1).await;
-        for _ in 0..TURN_DATAGRAMS {
-            if let Some(result) = ask(TURN_INTERVAL).await {
-                return result.inspect_err(note_refusal);
-            }
-        }
-        Ok(())
     }
 }
 
@@ -133,7 +141,10 @@ async fn probe(hosts: &UdpHosts, target: SocketAddr, timeout: Duration) -> Resul
     };
     let ask = async move |wait: Duration| {
         // This also returns an error that has arrived since the last read.
-        if let Err(error) = stream.socket().send(&[]) {
+        // A datagram that a full queue has dropped says nothing about the service.
+        if let Err(error) = stream.socket().send(&[])
+            && error.raw_os_error() != Some(libc::ENOBUFS)
+        {
             return Some(Err(error));
         }
         let read = timer::timeout(wait, stream.read(&mut [0])).await?;
@@ -149,10 +160,31 @@ fn connect(target: SocketAddr) -> io::Result<(SocketAddr, Stream)> {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
         SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
     };
+    // Otherwise Linux hides that a host or a network is unreachable. An IPv6 socket can also reach a mapped IPv4 address.
+    enable(&socket, libc::IPPROTO_IP, libc::IP_RECVERR)?;
+    if target.is_ipv6() {
+        enable(&socket, libc::IPPROTO_IPV6, libc::IPV6_RECVERR)?;
+    }
     socket.set_nonblocking(true)?;
     socket.connect(target)?;
     let source = socket.local_addr()?;
     Ok((source, Stream::new(OwnedFd::from(socket).into())?))
+}
+
+/// Switches an option on, unless the kernel lacks it, as a sandbox may.
+fn enable(socket: &UdpSocket, level: libc::c_int, option: libc::c_int) -> io::Result<()> {
+    let on = libc::c_int::from(true);
+    let bytes = size_of_val(&on) as libc::socklen_t;
+    let value = (&raw const on).cast();
+    // SAFETY: the pointer and the length describe the local integer.
+    if unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, value, bytes) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    match error.raw_os_error() {
+        Some(libc::ENOPROTOOPT) => Ok(()),
+        _ => Err(error),
+    }
 }
 
 #[cfg(test)]
@@ -160,6 +192,25 @@ mod tests {
     use curia_runtime::{executor::spawn_thread, spawn_local};
 
     use super::*;
+
+    #[test]
+    fn a_host_stays_unreachable_although_its_report_takes_longer_than_a_turn() {
+        let executor = spawn_thread(|| async {
+            let host = Host::default();
+            let mut passes = Vec::new();
+            for _ in 0..2 {
+                let mut waited = Duration::ZERO;
+                let ask = async |wait: Duration| {
+                    waited += wait;
+                    let is_reported = waited >= Duration::from_secs(3);
+                    is_reported.then(|| Err(io::ErrorKind::HostUnreachable.into()))
+                };
+                passes.push(host.probe(Duration::from_secs(10), ask).await.is_ok());
+            }
+            passes
+        });
+        assert_eq!(executor.join().unwrap(), [false, false]);
+    }
 
     #[test]
     fn closed_ports_fail_although_their_host_reports_one_per_second() {
