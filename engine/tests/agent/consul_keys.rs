@@ -49,8 +49,8 @@ fn http_settings_apply_at_the_agent_that_receives_the_request() {
     assert_eq!(with_header("Cookie", 100_000).status, 200);
     let refusal = with_header("Cookie", 105_000);
     assert!(refusal.status == 431 && refusal.text().contains("104096"));
-    assert_eq!(with_header("Accept", 47 << 10).status, 200);
-    let refusal = with_header("Accept", 48 << 10);
+    assert_eq!(with_header("Accept", 55 << 10).status, 200);
+    let refusal = with_header("Accept", 56 << 10);
     assert!(refusal.status == 431 && refusal.text().contains("to forward"));
 
     let cached = "/v1/health/service/consul?cached&passing";

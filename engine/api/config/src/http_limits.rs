@@ -29,8 +29,11 @@ pub const BODY_BYTES_IN_FLIGHT_MAX: usize = 64 * 1024 * 1024;
 pub const TXN_BODY_BYTES_MAX: usize = 512 * 1024;
 /// Operations in a transaction unless `limits.txn_max_ops` says otherwise: Consul's bound.
 pub const TXN_OPS_DEFAULT: usize = 128;
-/// Request line and headers together, bytes; more is answered `431`.
-pub const HEADER_BYTES_MAX: usize = 16 * 1024;
+/// Request line and headers together, bytes; more is answered `431`. It has room for the longest key as a prefix and
+/// again in `start-after`, with every byte escaped.
+pub const HEADER_BYTES_MAX: usize = 64 * 1024;
+/// Longest request line and headers for which a connection gets no larger buffers than [`BUFFER_BYTES_MAX`], bytes.
+pub const USUAL_HEADER_BYTES_MAX: usize = 16 * 1024;
 /// Headers of one request; more is answered `431`.
 pub const HEADERS_MAX: usize = 100;
 /// Bytes of an answer gathered before they are handed to the socket.
@@ -41,7 +44,7 @@ pub const UNWANTED_BYTES_MAX: usize = 256 * 1024;
 /// Bytes that are read and thrown away after a refusal, so that the client sees the answer
 /// instead of a reset.
 pub const LINGER_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Socket buffer of hyper in each direction, bytes; a little over [`HEADER_BYTES_MAX`]. It grows to
+/// Socket buffer of hyper in each direction, bytes; a little over [`USUAL_HEADER_BYTES_MAX`]. It grows to
 /// this for large values and stays so for the life of the connection, which is why it is not more.
 pub const BUFFER_BYTES_MAX: usize = 20 * 1024;
 

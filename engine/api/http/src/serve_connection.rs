@@ -17,9 +17,9 @@ use std::{
     time::Instant,
 };
 
-use curia_budget::{Budget, ClientId, Kind};
+use curia_budget::{Budget, Charge, ClientId, Kind};
 use curia_config::http_limits::{
-    BUFFER_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, LINGER_BYTES_MAX,
+    BUFFER_BYTES_MAX, HEADERS_MAX, LINGER_BYTES_MAX, USUAL_HEADER_BYTES_MAX,
 };
 use curia_gateway::Gateway;
 use curia_link::HyperIo;
@@ -53,6 +53,8 @@ use crate::{
 const REQUESTS_PER_YIELD: u32 = 16;
 /// The memory of hyper's buffers and of the head that it has parsed, bytes.
 const HYPER_BYTES: usize = 32 * 1024;
+/// The factor by which the room for a long head grows, up to its limit.
+const HEADER_GROWTH: usize = 4;
 /// The memory of a plain request is rounded down to a multiple of this, bytes. So a short request does not write to the
 /// budget, which all executors share.
 const COUNTED_STEP_BYTES: usize = 1024;
@@ -291,18 +293,11 @@ async fn serve<G: Gateway>(
                 Input::End(error) => break 'requests error,
                 Input::Other => {}
             }
-            if !charge.has_room()
-                && !connection.share.may_grow(
-                    &context.meter.account("", connection.client_ip()),
-                    HYPER_BYTES,
-                )
-            {
+            let served = Box::pin(serve_other(&context, &connection, &mut charge)).await;
+            let Ok(ended) = served else {
                 Box::pin(refuse(&context, &connection, NO_MEMORY)).await;
                 return None;
-            }
-            charge.set(own_bytes + HYPER_BYTES);
-            connection.share.set_bytes(charge.bytes());
-            let ended = Box::pin(serve_with_hyper(&context, &connection)).await;
+            };
             charge.set(own_bytes);
             connection.share.set_bytes(own_bytes);
             let upgraded = connection.upgraded.take();
@@ -386,10 +381,45 @@ fn shed<G: Gateway>(context: &Context<G>, connection: &Connection) -> Option<Det
     connection.detach()
 }
 
-/// Lets hyper serve at least one request. Returns its result if the connection has ended.
+/// Charges hyper's buffers, and lets it serve [`Input::Other`]. The buffers grow only for a long head, because bodies
+/// would fill them too.
+async fn serve_other<G: Gateway>(
+    context: &Rc<Context<G>>,
+    connection: &Rc<Connection>,
+    charge: &mut Charge,
+) -> Result<Option<hyper::Result<()>>, Limit> {
+    let longest = context.rules.borrow().header_bytes_max();
+    let mut header_bytes_max = longest.min(USUAL_HEADER_BYTES_MAX);
+    let mut more_bytes = HYPER_BYTES;
+    loop {
+        let account = || context.meter.account("", connection.client_ip());
+        if !charge.has_room() && !connection.share.may_grow(&account(), more_bytes) {
+            return Err(Limit::ConnectionMemory);
+        }
+        charge.set(charge.bytes() + more_bytes);
+        connection.share.set_bytes(charge.bytes());
+        let ended = serve_with_hyper(context, connection, header_bytes_max).await;
+        if header_bytes_max == longest || !is_head_too_long(&ended) {
+            return Ok(ended);
+        }
+        let larger = longest.min(HEADER_GROWTH * header_bytes_max);
+        // In each direction.
+        more_bytes = 2 * (larger - header_bytes_max);
+        header_bytes_max = larger;
+        connection.forget_unreadable();
+    }
+}
+
+fn is_head_too_long(ended: &Option<hyper::Result<()>>) -> bool {
+    matches!(ended, Some(Err(error)) if error.is_parse_too_large())
+}
+
+/// Lets hyper serve at least one request. Returns its result if the connection has ended. A head that is too long stays
+/// unread.
 async fn serve_with_hyper<G: Gateway>(
     context: &Rc<Context<G>>,
     connection: &Rc<Connection>,
+    header_bytes_max: usize,
 ) -> Option<hyper::Result<()>> {
     let (is_kept_alive, waits_for_input) = (&Cell::new(false), &Cell::new(false));
     let service = service_fn(|request: Request<Incoming>| {
@@ -409,13 +439,12 @@ async fn serve_with_hyper<G: Gateway>(
     });
     // hyper's own limit is the same. Setting it would move two arrays to the heap for each request.
     const _: () = assert!(HEADERS_MAX == 100);
-    let header_bytes_max = context.rules.borrow().header_bytes_max();
     let mut served = http1::Builder::new()
         .title_case_headers(true)
         .auto_date_header(false)
         // A client that has sent its request may close its sending side and still get its response.
         .half_close(true)
-        .max_buf_size(header_bytes_max + (BUFFER_BYTES_MAX - HEADER_BYTES_MAX))
+        .max_buf_size(header_bytes_max + (BUFFER_BYTES_MAX - USUAL_HEADER_BYTES_MAX))
         .max_header_size(header_bytes_max)
         .header_read_timeout(None)
         .serve_connection(io, service);
@@ -435,7 +464,7 @@ async fn serve_with_hyper<G: Gateway>(
     let ended = ended.await;
     // After an upgrade, what follows the request is the native protocol's.
     let upgraded = connection.upgraded.take();
-    if ended.is_none() || upgraded.is_some() {
+    if ended.is_none() || upgraded.is_some() || is_head_too_long(&ended) {
         connection.unread(&served.into_parts().read_buf);
     }
     connection.upgraded.set(upgraded);
@@ -471,7 +500,7 @@ fn malformed(status: u16, why: &str, header_bytes_max: usize) -> String {
     let text = match status {
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => format!(
             "Request header too large: at most {header_bytes_max} bytes, request line included, and \
-             {HEADERS_MAX} headers"
+             {HEADERS_MAX} headers. See http_config.max_header_bytes in the agent's configuration."
         ),
         _ => format!("Malformed request: {why}"),
     };

@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use curia_config::http_limits::{CONNECTIONS_MAX, HEADER_BYTES_MAX};
+use curia_config::http_limits::CONNECTIONS_MAX;
 use curia_runtime::{
     latch::{Latch, LatchWait},
     pacing::{self, Work},
@@ -29,7 +29,7 @@ pub const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 /// The largest window that HTTP/2 allows, so that slow readers of some bodies do not block the others.
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 /// Size of a header list as HTTP/2 counts it, which adds 32 bytes per header.
-const HEADER_LIST_BYTES_MAX: u32 = 4 * HEADER_BYTES_MAX as u32;
+const HEADER_LIST_BYTES_MAX: u32 = 64 * 1024;
 /// The longest frame that this end takes, and the most bytes per read. Each DATA frame costs its sender a write.
 const FRAME_BYTES_MAX: usize = 64 * 1024;
 

@@ -32,7 +32,7 @@ use super::{request_target, share::Share};
 /// Most bytes of one read that is not hyper's. The buffer is on the stack.
 const READ_BYTES_MAX: usize = 8 * 1024;
 // Or a plain request could have a longer head than hyper accepts.
-const _: () = assert!(READ_BYTES_MAX <= curia_config::http_limits::HEADER_BYTES_MAX);
+const _: () = assert!(READ_BYTES_MAX <= curia_config::http_limits::USUAL_HEADER_BYTES_MAX);
 
 /// The memory of a connection's task, and of its socket in the kernel; bytes.
 const CONNECTION_BYTES: usize = 5 * 1024;
@@ -249,6 +249,11 @@ impl Connection {
     /// discarded.
     pub(crate) fn unreadable(&self) -> Option<u16> {
         self.unreadable.get()
+    }
+
+    /// Forgets that hyper has refused a request, before another attempt.
+    pub(crate) fn forget_unreadable(&self) {
+        self.unreadable.set(None);
     }
 
     /// Whether a response has been sent completely, and nothing has been read since.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_config::http_limits::{HEADER_BYTES_MAX, HttpLimits};
+use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, RowStream, ServerInfo};
 use curia_link::{
     Answer, Broken, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN,
@@ -69,7 +69,7 @@ const FORWARDED_HEADERS: [&str; 7] = [
 
 /// Longest target with the forwarded headers, bytes. `http_config.max_header_bytes` can admit more, which would exceed
 /// the header list of a link, and could close it.
-const FORWARDED_HEAD_BYTES_MAX: usize = 3 * HEADER_BYTES_MAX;
+const FORWARDED_HEAD_BYTES_MAX: usize = 56 * 1024;
 
 /// The servers to which requests are forwarded.
 pub(crate) struct Destination {

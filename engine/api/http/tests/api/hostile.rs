@@ -333,6 +333,20 @@ fn header_bytes_max_and_headers_max_are_reached() {
 }
 
 #[test]
+fn a_long_head_is_served_behind_a_request_that_needed_only_the_usual_buffers() {
+    let server = Server::start();
+    let head = |padding: usize| {
+        let headers = [("X", &*"x".repeat(padding))];
+        request("GET", "/v1/status/leader", &headers, b"")
+    };
+    let mut client = server.client();
+    client.send(&[head(10_000), head(HEADER_BYTES_MAX - 100), head(0)].concat());
+    for _ in 0..3 {
+        assert_eq!(client.read().status, 200);
+    }
+}
+
+#[test]
 fn an_endless_header_is_431_in_bounded_memory() {
     let server = Server::start();
     let mut client = server.client();
