@@ -18,6 +18,8 @@ const POSITIONS: u128 = 10_000;
 const _: () = assert!(wire::limits::TXN_OPS_MAX as u128 <= POSITIONS);
 /// Most keys of another form that an append passes in its search for the greatest suffix.
 pub(crate) const PASSED_KEYS_MAX: usize = 256;
+/// Most bytes of a value that an error shows.
+const SHOWN_BYTES_MAX: usize = 32;
 
 /// Applies the operation at `position` of a transaction.
 #[inline(never)]
@@ -96,11 +98,9 @@ fn sum(key: &[u8], held: Option<&KvRow>, addition: Addition) -> Result<i64, OpEr
     let Addition {
         delta, min, max, ..
     } = addition;
-    let text = str::from_utf8(held.map_or(&b"0"[..], KvRow::value));
-    let Some(number) = text.ok().and_then(|text| text.parse::<i64>().ok()) else {
-        let what = format!(
-            "cannot add to key {key}: its value is not a decimal 64-bit integer; write a number, or delete the key"
-        );
+    let value = held.map_or(&b"0"[..], KvRow::value);
+    let Some(number) = integer(value) else {
+        let what = format!("cannot add to key {key}: {}", why_no_integer(value));
         return Err(OpError::new(TxnErrorCode::NotANumber, what));
     };
     let cause = match number.checked_add(delta) {
@@ -111,6 +111,29 @@ fn sum(key: &[u8], held: Option<&KvRow>, addition: Addition) -> Result<i64, OpEr
     };
     let what = format!("cannot add {delta} to key {key}, which is {number}: the sum would {cause}");
     Err(OpError::new(TxnErrorCode::OutOfBounds, what))
+}
+
+fn integer(value: &[u8]) -> Option<i64> {
+    str::from_utf8(value).ok()?.parse().ok()
+}
+
+/// It shows the value: a caller that may write a key may also read it.
+#[cold]
+fn why_no_integer(value: &[u8]) -> String {
+    let shown = &value[..value.len().min(SHOWN_BYTES_MAX)];
+    let is_whole = shown.len() == value.len();
+    let quoted = Quoted(shown);
+    match integer(shown.trim_ascii()) {
+        Some(number) if is_whole => format!(
+            "its value {quoted} has a line end or other white space; write {number} without it, as `printf %s {number}` does"
+        ),
+        _ => {
+            let cut = if is_whole { "" } else { "…" };
+            format!(
+                "its value {quoted}{cut} is not a decimal 64-bit integer; write a number, or delete the key"
+            )
+        }
+    }
 }
 
 /// The key that an append to `prefix` creates.
