@@ -45,8 +45,7 @@ async fn get<G: Gateway>(mut call: Call<'_, G>, kind: &str, name: &str) -> Outco
     let asked = ReadOptions::parse(&call.params)?;
     if name.is_empty() {
         let filter = call.params.get("filter").unwrap_or_default();
-        let filter = Filter::parse(filter, &shapes::CONFIG_ENTRY)
-            .map_err(|error| HttpError::internal(error.to_string()))?;
+        let filter = Filter::parse(filter, &shapes::CONFIG_ENTRY)?;
         let question = ConfigQuery::List { kind };
         let (meta, mut text) = call.ask_list(asked, question.into()).await?;
         if !filter.is_empty() {

@@ -6,6 +6,7 @@ pub(crate) mod class;
 pub(crate) mod command;
 pub(crate) mod complexity;
 pub(crate) mod discovery;
+mod filter;
 pub(crate) mod head;
 pub(crate) mod ids;
 pub(crate) mod json_text;

@@ -4,7 +4,7 @@
 //! are compiled or found in their cache. This happens once per request, not once per row.
 
 use super::{
-    FILTER_REGEX_BYTES_MAX, FILTER_REGEXES_MAX, FilterError,
+    FILTER_REGEX_BYTES_MAX, FILTER_REGEXES_BYTES_MAX, FILTER_REGEXES_MAX, FilterError,
     parser::{Expression, Match, Operator},
     shape::{Kind, Shape},
 };
@@ -64,23 +64,34 @@ pub(super) fn bind(
     shape: &Shape,
     compile: Compile,
 ) -> Result<Node, FilterError> {
-    let mut binder = Binder {
+    let regexes = count_regexes(&expression);
+    if regexes > FILTER_REGEXES_MAX {
+        return Err(FilterError::TooManyRegexes);
+    }
+    let binder = Binder {
         shape,
         compile,
-        regexes: 0,
+        regex_bytes_max: FILTER_REGEX_BYTES_MAX.min(FILTER_REGEXES_BYTES_MAX / regexes.max(1)),
     };
     binder.node(expression)
+}
+
+fn count_regexes(expression: &Expression) -> usize {
+    match expression {
+        Expression::Or(parts) | Expression::And(parts) => parts.iter().map(count_regexes).sum(),
+        Expression::Not(inner) => count_regexes(inner),
+        Expression::Match(found) => matches!(found.operator, Operator::Matches(_)).into(),
+    }
 }
 
 struct Binder<'a> {
     shape: &'a Shape,
     compile: Compile,
-    /// Compiled so far.
-    regexes: usize,
+    regex_bytes_max: usize,
 }
 
 impl Binder<'_> {
-    fn node(&mut self, expression: Expression) -> Result<Node, FilterError> {
+    fn node(&self, expression: Expression) -> Result<Node, FilterError> {
         Ok(match expression {
             Expression::Or(parts) => Node::Or(self.nodes(parts)?),
             Expression::And(parts) => Node::And(self.nodes(parts)?),
@@ -89,11 +100,11 @@ impl Binder<'_> {
         })
     }
 
-    fn nodes(&mut self, parts: Vec<Expression>) -> Result<Vec<Node>, FilterError> {
+    fn nodes(&self, parts: Vec<Expression>) -> Result<Vec<Node>, FilterError> {
         parts.into_iter().map(|part| self.node(part)).collect()
     }
 
-    fn test(&mut self, found: Match) -> Result<Test, FilterError> {
+    fn test(&self, found: Match) -> Result<Test, FilterError> {
         let (path, kind) = path(self.shape, &found.selector)?;
         Ok(Test {
             path,
@@ -102,7 +113,7 @@ impl Binder<'_> {
         })
     }
 
-    fn check(&mut self, found: &Match, kind: Kind) -> Result<Check, FilterError> {
+    fn check(&self, found: &Match, kind: Kind) -> Result<Check, FilterError> {
         Ok(match (&found.operator, kind) {
             (Operator::Equal(value), Kind::Text) => Check::TextIs(value.clone()),
             (Operator::Equal(value), Kind::Number) => {
@@ -125,14 +136,13 @@ impl Binder<'_> {
         })
     }
 
-    fn regex(&mut self, text: &str) -> Result<Regex, FilterError> {
-        self.regexes += 1;
-        if self.regexes > FILTER_REGEXES_MAX {
-            return Err(FilterError::TooManyRegexes);
-        }
-        (self.compile)(text, FILTER_REGEX_BYTES_MAX).map_err(|error| FilterError::Regex {
-            regex: text.to_owned(),
-            why: error.to_string(),
+    fn regex(&self, text: &str) -> Result<Regex, FilterError> {
+        (self.compile)(text, self.regex_bytes_max).map_err(|error| {
+            let regex = text.to_owned();
+            match error {
+                RegexError::Syntax(why) => FilterError::Regex { regex, why },
+                RegexError::TooLarge(bytes_max) => FilterError::RegexTooLarge { regex, bytes_max },
+            }
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Errors in filter expressions, with their positions.
 //!
-//! Consul's clients see these messages with status 500. The common prefix and the messages about
+//! The common prefix and the messages about
 //! selectors, operators and values are go-bexpr's. Its syntax errors list every token that is possible
 //! at a position; ours say what was expected, and use its position format.
 
@@ -82,13 +82,25 @@ pub enum FilterError {
         /// Go's words.
         why: String,
     },
-    /// Not a regular expression, or too large a one.
+    /// Not a regular expression.
     #[error("{} Failed to compile regular expression {regex:?}: {why}", BEGINNING)]
     Regex {
         /// The regular expression.
         regex: String,
         /// What is wrong with it.
         why: String,
+    },
+    /// A regular expression that compiles to more than its share.
+    #[error(
+        "{} Failed to compile regular expression {regex:?}: its compiled size exceeds {bytes_max} bytes; replace \
+         large counts of repetition with + or *",
+        BEGINNING
+    )]
+    RegexTooLarge {
+        /// The regular expression.
+        regex: String,
+        /// Its limit.
+        bytes_max: usize,
     },
     /// Longer than [`FILTER_BYTES_MAX`].
     #[error(
@@ -113,4 +125,17 @@ pub enum FilterError {
     /// More than [`FILTER_REGEXES_MAX`] regular expressions.
     #[error("{} more than {} regular expressions", BEGINNING, FILTER_REGEXES_MAX)]
     TooManyRegexes,
+}
+
+impl FilterError {
+    /// Whether the expression exceeds a limit, so that Consul might accept it.
+    pub fn is_limit(&self) -> bool {
+        matches!(
+            self,
+            Self::RegexTooLarge { .. }
+                | Self::TooLong { .. }
+                | Self::TooDeep { .. }
+                | Self::TooManyRegexes
+        )
+    }
 }

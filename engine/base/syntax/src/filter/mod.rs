@@ -54,7 +54,9 @@ pub const FILTER_NESTING_MAX: usize = 64;
 /// Most regular expressions in one expression.
 pub const FILTER_REGEXES_MAX: usize = 8;
 /// Size of one compiled regular expression, bytes; its cache may grow as large again.
-pub const FILTER_REGEX_BYTES_MAX: usize = 128 * 1024;
+pub const FILTER_REGEX_BYTES_MAX: usize = 512 * 1024;
+/// What the regular expressions of one expression share in equal parts, bytes.
+pub const FILTER_REGEXES_BYTES_MAX: usize = 1024 * 1024;
 
 /// An expression that was understood and fits the rows it is for.
 #[derive(Debug, Default)]

@@ -11,7 +11,10 @@ use curia_state::{
     schema::{COORDINATES_NODE, InSchema, NODES_META, Nodes},
     tree::Keyed,
 };
-use curia_syntax::filter::{FILTER_REGEXES_MAX, Filter, FilterError, Selectable, Shape};
+use curia_syntax::filter::{
+    FILTER_REGEX_BYTES_MAX, FILTER_REGEXES_BYTES_MAX, FILTER_REGEXES_MAX, Filter, FilterError,
+    Selectable, Shape,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{InventoryQuery, layout::Layout, plan::Order, tally::Tallies};
@@ -52,9 +55,16 @@ impl Narrow {
         self.filter.len() / FILTER_BYTES_PER_REREAD + self.regexes() * REREADS_PER_REGEX
     }
 
-    /// The most regular expressions that the filter can have.
+    /// The most regular expressions that the filter can have. One with a count of repetition can be as large as several.
     fn regexes(&self) -> usize {
-        (self.filter.matches("matches").count()).min(FILTER_REGEXES_MAX)
+        const LARGEST: usize =
+            FILTER_REGEX_BYTES_MAX * FILTER_REGEXES_MAX / FILTER_REGEXES_BYTES_MAX;
+        let each = if self.filter.contains('{') {
+            LARGEST
+        } else {
+            1
+        };
+        (self.filter.matches("matches").count() * each).min(FILTER_REGEXES_MAX)
     }
 }
 

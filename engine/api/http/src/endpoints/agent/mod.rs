@@ -467,8 +467,7 @@ async fn listing<G: Gateway>(
     shape: &Shape,
 ) -> Outcome<G> {
     let text = call.params.get("filter").unwrap_or_default().to_owned();
-    let filter =
-        Filter::parse(&text, shape).map_err(|error| HttpError::internal(error.to_string()))?;
+    let filter = Filter::parse(&text, shape)?;
     call.acquire(false)?;
     let principal = call.principal().await?;
     // For other callers ACLs apply first, or the time that the filter takes would tell the fields of hidden rows.
@@ -576,8 +575,7 @@ async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         }
         "members" => {
             let filter = call.params.get("filter").unwrap_or_default();
-            let filter = Filter::parse(filter, &shapes::MEMBER)
-                .map_err(|error| HttpError::internal(error.to_string()))?;
+            let filter = Filter::parse(filter, &shapes::MEMBER)?;
             let wan = call.params.get("wan").is_some() && !call.params.denies("wan");
             let principal = call.principal().await?;
             let (text, is_filtered) = members::list(context, wan, filter, principal.clone()).await;

@@ -62,6 +62,20 @@ fn what_does_not_nest_is_bounded_by_the_length_only() {
 }
 
 #[test]
+fn regular_expressions_share_room_for_the_greatest_count_of_repetition() {
+    let several = |regex: &str, count: usize| {
+        let text = vec![format!("Node matches `{regex}`"); count].join(" or ");
+        Filter::parse(&text, &NODE)
+    };
+    for regex in [r"^.{1,1000}$", r"^[\pL\pN_.-]{1,1000}$", r"^\S{0,1000}$"] {
+        let filter = several(regex, 2).unwrap();
+        assert!(filter.matches(&serde_json::json!({"Node": "é".repeat(1000)})));
+        assert!(!filter.matches(&serde_json::json!({"Node": "é".repeat(1001)})));
+        assert!(several(regex, FILTER_REGEXES_MAX).unwrap_err().is_limit());
+    }
+}
+
+#[test]
 fn regular_expressions() {
     let several = |count: usize| Filter::parse(&vec!["Node matches a"; count].join(" or "), &NODE);
     assert!(several(FILTER_REGEXES_MAX).is_ok());
@@ -71,7 +85,7 @@ fn regular_expressions() {
     );
     let error = Filter::parse("Node matches `(?:\\w{100}){100}`", &NODE).unwrap_err();
     let text = format!("its compiled size exceeds {FILTER_REGEX_BYTES_MAX} bytes");
-    assert!(error.to_string().ends_with(&text), "{error}");
+    assert!(error.to_string().contains(&text), "{error}");
     assert!(Filter::parse("Node matches `(?x) a`", &NODE).is_err());
     assert!(Filter::parse_stored("Node matches `(?x) a`", &NODE).is_ok());
     let nested = |depth: usize| {
