@@ -143,7 +143,7 @@ fn a_ttl_excludes_a_lock_and_comes_back_with_a_restore() {
         server.put_any(&format!("/v1/kv/long?{acquire}"), ""),
     ] {
         assert!(
-            answer.status >= 400 && answer.text().contains("TTL"),
+            answer.status == 409 && answer.text().contains("TTL"),
             "{answer}"
         );
     }

@@ -21,6 +21,8 @@ pub enum RefusalCode {
     NoAuthMethod = 6,
     /// A login was evaluated with outdated methods or rules. It can be repeated.
     LoginOutdated = 7,
+    /// The key to lock has a TTL.
+    TtlWithLock = 8,
 }
 
 impl RefusalCode {
@@ -33,6 +35,7 @@ impl RefusalCode {
         Self::BootstrapClosed,
         Self::NoAuthMethod,
         Self::LoginOutdated,
+        Self::TtlWithLock,
     ];
 
     /// The code of a failure that has arrived with `number`, which is 0 if the sender gave none.

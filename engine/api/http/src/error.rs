@@ -164,6 +164,9 @@ impl From<Failure> for HttpError {
                 ..Self::internal(wire::texts::NO_LEADER)
             },
             FailureKind::SpansShards => Self::bad(said("the request spans shards")),
+            FailureKind::Refused if failure.refusal == RefusalCode::TtlWithLock => {
+                Self::new(StatusCode::CONFLICT, said("refused"))
+            }
             FailureKind::Refused => {
                 Self::internal(format!("{}{}", texts::APPLY_FAILED, said("refused")))
             }

@@ -40,7 +40,8 @@ impl Refusal {
             Self::BootstrapClosed(_) => RefusalCode::BootstrapClosed,
             Self::NoAuthMethod => RefusalCode::NoAuthMethod,
             Self::LoginOutdated => RefusalCode::LoginOutdated,
-            Self::BelowLevel(_) | Self::LockWithTtl(_) | Self::Other(_) => RefusalCode::Other,
+            Self::LockWithTtl(_) => RefusalCode::TtlWithLock,
+            Self::BelowLevel(_) | Self::Other(_) => RefusalCode::Other,
         }
     }
 }
