@@ -297,7 +297,12 @@ fn invalid_logins_and_methods_are_refused() {
         ("MaxTokenTTL", "59s", "at least 1m"),
         ("TokenLocality", "near", "TokenLocality"),
     ] {
-        expect(write(with(keys.method("n"), field, json!(value))), 500, why);
+        let status = if field == "Type" { 400 } else { 500 };
+        expect(
+            write(with(keys.method("n"), field, json!(value))),
+            status,
+            why,
+        );
     }
     let mut discovered = keys.method("d");
     discovered["Config"]["JWKSURL"] = Value::Null;

@@ -45,11 +45,12 @@ fn a_session_that_outlives_its_node_needs_a_ttl_and_no_other_check() {
     for session in [
         json!({"NodeChecks": [outlives]}),
         json!({"NodeChecks": [outlives], "TTL": "0s"}),
+        json!({"Checks": [outlives, "serfHealth"], "TTL": "10s"}),
         json!({"NodeChecks": [outlives, "serfHealth"], "TTL": "10s"}),
     ] {
         let answer = put(&group[0], "/v1/session/create", "", session.to_string());
         assert!(
-            answer.status == 500 && answer.text().contains("set TTL"),
+            answer.status == 400 && answer.text().contains("set TTL"),
             "{answer}"
         );
     }

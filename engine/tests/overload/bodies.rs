@@ -246,14 +246,14 @@ fn a_costly_body_is_refused_in_words_before_it_is_built() {
             "/v1/catalog/register",
             ROOT,
             node.to_string(),
-            500,
+            400,
             "Too many checks",
         ),
         (
             "/v1/query/11111111-2222-3333-4444-555555555555",
             "",
             query.to_string(),
-            500,
+            400,
             "at most 4096 bytes",
         ),
     ] {

@@ -1,9 +1,12 @@
-//! Parses and formats durations as Go does.
+//! Parses and formats durations as Go does, and also reads days.
 //!
-//! Records store durations in Go's text form; Consul's snapshot archives store nanoseconds.
+//! Records store durations in Go's text form; Consul's snapshot archives store nanoseconds. Consul and release 0.10 know
+//! no days, so a text passes [`without_days`] before it is stored.
 
-/// Nanoseconds of Go's duration units.
-pub(crate) const UNITS: [(&str, u64); 8] = [
+use std::borrow::Cow;
+
+/// Nanoseconds of each unit.
+pub(crate) const UNITS: [(&str, u64); 9] = [
     ("ns", 1),
     ("us", 1_000),
     ("\u{b5}s", 1_000),
@@ -12,10 +15,13 @@ pub(crate) const UNITS: [(&str, u64); 8] = [
     ("s", 1_000_000_000),
     ("m", 60 * 1_000_000_000),
     ("h", 3600 * 1_000_000_000),
+    ("d", 24 * 3600 * 1_000_000_000),
 ];
 
-/// `time.ParseDuration(text)`: signed decimal numbers with units, such as `1m30s` or `1.5h`.
-/// In nanoseconds; `None` for what Go refuses. Whole numbers are exact, as Go's.
+/// `time.ParseDuration(text)`: signed decimal numbers with units, such as `1m30s`, `1.5h` or `7d`.
+/// In nanoseconds; `None` if it is malformed or too long. Whole numbers are exact, as Go's.
+///
+/// Unlike Go's, it does not round a duration down to 0, which often means "for ever".
 pub fn parse_duration(text: &str) -> Option<i64> {
     let (negative, mut rest) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -53,9 +59,25 @@ pub fn parse_duration(text: &str) -> Option<i64> {
         nanos = nanos.checked_add(one)?;
         rest = tail;
     }
+    if nanos == 0 && text.contains(|digit| matches!(digit, '1'..='9')) {
+        nanos = 1;
+    }
     match negative {
         true => 0_i64.checked_sub_unsigned(nanos),
         false => nanos.try_into().ok(),
+    }
+}
+
+/// Whether `text` is a duration with the unit `d`.
+pub fn has_days(text: &str) -> bool {
+    text.contains('d') && parse_duration(text).is_some()
+}
+
+/// `text` in hours if it [has days](has_days), and otherwise unchanged.
+pub fn without_days(text: &str) -> Cow<'_, str> {
+    match parse_duration(text) {
+        Some(nanos) if has_days(text) => print_duration(nanos).into(),
+        _ => text.into(),
     }
 }
 

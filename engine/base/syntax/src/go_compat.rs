@@ -101,7 +101,7 @@ pub fn is_print(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::durations::{parse_duration, print_duration};
+    use crate::durations::{parse_duration, print_duration, without_days};
 
     #[test]
     fn durations_are_printed_as_go_does() {
@@ -130,7 +130,7 @@ mod tests {
             ("", r#"time: invalid duration """#),
             ("15", r#"time: missing unit in duration "15""#),
             ("1h30", r#"time: missing unit in duration "1h30""#),
-            ("1d", r#"time: unknown unit "d" in duration "1d""#),
+            ("1w", r#"time: unknown unit "w" in duration "1w""#),
             ("9999999h", r#"time: invalid duration "9999999h""#),
         ] {
             assert_eq!(
@@ -177,12 +177,32 @@ mod tests {
             ("5", None),
             ("s", None),
             (".s", None),
-            ("1d", None),
+            ("1w", None),
             ("1.2.3s", None),
             ("10 s", None),
             ("9999999999h", None),
         ] {
             assert_eq!(parse_duration(text), nanos, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn days_are_read_and_are_stored_as_hours() {
+        for (text, stored) in [
+            ("7d", "168h0m0s"),
+            ("1.5d30m", "36h30m0s"),
+            ("90m", "90m"),
+            ("7days", "7days"),
+        ] {
+            assert_eq!(without_days(text), stored);
+            assert_eq!(parse_duration(text), parse_duration(stored));
+        }
+    }
+
+    #[test]
+    fn only_zero_is_read_as_zero() {
+        for (text, nanos) in [("0.1ns", 1), ("-0.0000000001s", -1), ("0.0s0h", 0)] {
+            assert_eq!(parse_duration(text), Some(nanos), "{text}");
         }
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use curia_definitions::{registration::COPIED_BYTES_MAX, service_fields};
 use curia_fsm::{
     catalog,
-    catalog::{DeregisterRequest, RegisterRequest},
+    catalog::{CATALOG_NAME_BYTES_MAX, DeregisterRequest, RegisterRequest},
     records::RecordOp,
 };
 use curia_gateway::Gateway;
@@ -141,9 +141,7 @@ async fn ask<G: Gateway>(call: &mut Call<'_, G>, about: About) -> Outcome<G> {
         near: near.to_owned(),
     };
     let question = CatalogQuery { about, narrow };
-    question
-        .check()
-        .map_err(|error| HttpError::internal(error.to_string()))?;
+    question.check()?;
     let principal = call.principal().await?;
     // The header would otherwise reveal whether `?filter=` matches hidden rows.
     let is_filtered =
@@ -218,17 +216,41 @@ async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     if is_elsewhere(&call, &body.datacenter) {
         return call.forward(json, &body.datacenter).await;
     }
+    refuse_peer(&body.peername)?;
     body.datacenter.clone_from(&call.context.info.datacenter);
     let request = body.request().map_err(HttpError::internal)?;
-    check_registration(&request).map_err(HttpError::internal)?;
+    check_copies(&request).map_err(HttpError::bad)?;
+    check_registration(&request).map_err(|why| {
+        // Consul's clients expect 500 for the mistakes that Consul knows. It has no limit on names.
+        if has_long_name(&request) {
+            return HttpError::bad(why);
+        }
+        HttpError::internal(why)
+    })?;
     let reply = commit(call, RecordOp::Register(request)).await?;
     super::named_ports::warn_of_lost(&json);
     Ok(reply)
 }
 
+fn refuse_peer(name: &str) -> Result<(), HttpError> {
+    if name.is_empty() {
+        return Ok(());
+    }
+    Err(HttpError::bad(format!("There is no peer {}", quote(name))))
+}
+
+fn has_long_name(request: &RegisterRequest) -> bool {
+    let services = request.service.iter();
+    let checks = request.checks.iter().chain(&request.check);
+    let mut names = services
+        .flat_map(|service| [&service.service, &service.id, &service.kind])
+        .chain(checks.flat_map(|check| [&check.check_id, &check.name]))
+        .chain([&request.node]);
+    names.any(|name| name.len() > CATALOG_NAME_BYTES_MAX)
+}
+
 /// Whether a registration may be proposed.
 pub(crate) fn check_registration(request: &RegisterRequest) -> Result<(), String> {
-    check_copies(request)?;
     catalog::check(request)?;
     let mut service = request.service.iter();
     service.try_for_each(|service| check_reserved_meta(&request.node, service))
@@ -275,10 +297,7 @@ async fn deregister<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     if body.node.is_empty() {
         return Err(HttpError::internal("Must provide node"));
     }
-    if !body.peername.is_empty() {
-        let peer = quote(&body.peername);
-        return Err(HttpError::bad(format!("There is no peer {peer}")));
-    }
+    refuse_peer(&body.peername)?;
     let request = DeregisterRequest {
         node: body.node,
         service_id: body.serviceid,
@@ -334,6 +353,7 @@ pub(crate) struct RegisterBody {
     check: Option<CheckBody>,
     checks: Vec<CheckBody>,
     skipnodeupdate: bool,
+    peername: String,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -26,7 +26,10 @@ pub(crate) fn ends(time: &str, ttl: Option<&Value>, now_ns: Option<u64>) -> Resu
     let at = match time.is_empty() || time.starts_with("0001-01-01T00:00:00") {
         true => None,
         false => Some(parse_rfc3339(time).ok_or_else(|| {
-            let why = format!("ExpirationTime: {} is not a time", quote(time));
+            let why = format!(
+                "ExpirationTime: {} is not a time such as 2030-01-02T15:04:05Z",
+                quote(time)
+            );
             HttpError::bad(format!("Token decoding failed: {why}"))
         })?),
     };
@@ -67,7 +70,8 @@ fn ttl_ns(given: &Value) -> Result<i64, HttpError> {
             .as_i64()
             .or_else(|| {
                 let ns = number.as_f64().filter(|ns| ns.abs() < i64::MAX as f64);
-                ns.map(|ns| ns as i64)
+                // Rounded down to 0, it would give a token that never expires.
+                ns.map(|ns| ns.abs().ceil().copysign(ns) as i64)
             })
             .ok_or_else(|| failed(format!("ExpirationTTL: {number} is out of range"))),
         other => Err(failed(format!("ExpirationTTL: {other} is not a duration"))),

@@ -17,7 +17,7 @@ use curia_login::{
 use curia_query::login::{Bindings, LoginQuery};
 use curia_runtime::worker_thread::WorkerThread;
 use curia_state::records::{AclAuthMethod, AclBindingRule, JsonText, TemplateVariables};
-use curia_syntax::durations::{parse_duration, print_duration};
+use curia_syntax::durations::{parse_duration, print_duration, without_days};
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
@@ -229,6 +229,12 @@ async fn set_method<G: Gateway>(call: &mut Call<'_, G>, named: &str) -> Outcome<
         body.r#type = held.r#type;
     }
     let invalid = |why| HttpError::internal(format!("Invalid Auth Method: {why}"));
+    // Consul's clients expect 500 only for the mistakes that Consul knows.
+    if matches!(&*body.r#type, "aws-iam" | "kubernetes" | "oidc")
+        && let Err(why) = check_type(&body.r#type)
+    {
+        return Err(HttpError::bad(format!("Invalid Auth Method: {why}")));
+    }
     let wan = call.context.wan.get();
     let method =
         validate(body, wan.is_some_and(|wan| wan.state.is_secondary())).map_err(invalid)?;
@@ -294,9 +300,20 @@ fn validate(body: MethodBody, is_secondary: bool) -> Result<AclAuthMethod, Strin
         .filter(|ns| *ns == 0 || *ns >= EXPIRES_NS_MIN)
         .ok_or_else(|| {
             let shortest = print_duration(EXPIRES_NS_MIN);
-            format!("MaxTokenTTL must be a duration of at least {shortest}")
+            let given = body.maxtokenttl.unwrap_or_default();
+            format!(
+                "MaxTokenTTL must be a duration of at least {shortest}, with the unit s, m, h or d, and is {given}"
+            )
         })?;
-    let config = body.config.unwrap_or_default().to_string();
+    let mut config = body.config.unwrap_or_default();
+    for (name, value) in config.as_object_mut().into_iter().flatten() {
+        if let Value::String(text) = value
+            && name.to_ascii_lowercase().ends_with("leeway")
+        {
+            *text = without_days(text).into_owned();
+        }
+    }
+    let config = config.to_string();
     Ok(AclAuthMethod {
         name: body.name,
         method_type: body.r#type,

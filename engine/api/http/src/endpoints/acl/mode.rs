@@ -9,7 +9,8 @@ use curia_gateway::{Gateway, ServerRequests, auth::check_bootstrap};
 use curia_membership::operator::{ClusterState, Operation};
 use curia_state::AclMode;
 use http::{Method, StatusCode};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::{RESET_FILE, remove_reset_file, reset_index};
 use crate::{
@@ -17,6 +18,12 @@ use crate::{
     handler::call::{Call, Outcome},
     response::reply::{Content, Reply},
 };
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ModeBody {
+    mode: String,
+}
 
 pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let state = if call.parts.method == Method::PUT {
@@ -52,9 +59,12 @@ async fn lower<G: Gateway>(call: &mut Call<'_, G>) -> Result<ClusterState, HttpE
             index => check_bootstrap(gateway, index).await?,
         };
     }
-    let body: Value = call.json().await?;
-    let mode = body["Mode"].as_str().and_then(AclMode::parse);
-    let mode = mode.ok_or_else(|| HttpError::bad(r#"Mode must be "off", "allow" or "deny""#))?;
+    let ModeBody { mode } = call.json().await?;
+    let mode = AclMode::parse(&mode).ok_or_else(|| {
+        HttpError::bad(format!(
+            r#"Invalid Mode {mode:?}: give "off", "allow" or "deny""#
+        ))
+    })?;
     let conflict = |why: &str| {
         let why = format!("The ACL mode is not set to {}: {why}", mode.word());
         HttpError::new(StatusCode::CONFLICT, why)

@@ -277,6 +277,12 @@ pub(crate) fn role(body: &[u8]) -> Result<AclRole, HttpError> {
     if wanted.name.is_empty() {
         return Err(HttpError::internal("Invalid Role: no Name is set"));
     }
+    if wanted.name.len() > ROLE_NAME_BYTES_MAX {
+        return Err(HttpError::internal(format!(
+            "Invalid Role: invalid Name. It has {} bytes, and at most {ROLE_NAME_BYTES_MAX} are allowed",
+            wanted.name.len()
+        )));
+    }
     if !is_valid_name(&wanted.name, ROLE_NAME_BYTES_MAX) {
         return Err(HttpError::internal(
             "Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use curia_fsm::catalog::check_meta;
+use curia_fsm::{catalog::check_meta, queries::QUERY_NAME_BYTES_MAX};
 use curia_query::{
     acl::HIDDEN,
     prepared::{
@@ -14,7 +14,11 @@ use curia_query::{
         check_template,
     },
 };
-use curia_syntax::{durations::parse_duration, go_compat::duration_error, go_regex::Regex};
+use curia_syntax::{
+    durations::{has_days, parse_duration, without_days},
+    go_compat::duration_error,
+    go_regex::{Regex, RegexError},
+};
 use serde::Deserialize;
 
 use crate::{error::HttpError, handler::call::decode};
@@ -102,7 +106,9 @@ pub(crate) fn query(body: &[u8]) -> Result<Definition, HttpError> {
             remove_empty_tags: template.removeemptytags,
         },
         service: service.query(),
-        dns: Dns { ttl },
+        dns: Dns {
+            ttl: without_days(&ttl).into_owned(),
+        },
     })
 }
 
@@ -135,18 +141,35 @@ impl ServiceBody {
 
 /// Validates a query, with Consul's error texts.
 pub(crate) fn check(query: &Definition) -> Result<(), HttpError> {
+    if !query.service.sameness_group.is_empty() || !query.service.peer.is_empty() {
+        return Err(HttpError::bad(
+            "Invalid prepared query: sameness groups and cluster peering are not supported",
+        ));
+    }
+    let bytes = query.name.len();
+    if bytes > QUERY_NAME_BYTES_MAX {
+        return Err(HttpError::bad(format!(
+            "Invalid prepared query: Name of {bytes} bytes is too long, at most {QUERY_NAME_BYTES_MAX} bytes"
+        )));
+    }
     problem(query).map_err(|why| HttpError::internal(format!("Invalid prepared query: {why}")))?;
     if query.template.kind.is_empty() {
         return Ok(());
     }
     let bytes = query.template.regexp.len();
     if bytes > REGEXP_BYTES_MAX {
-        return Err(HttpError::internal(format!(
+        return Err(HttpError::bad(format!(
             "Invalid prepared query: Template.Regexp of {bytes} bytes is too long, at most {REGEXP_BYTES_MAX} bytes"
         )));
     }
     // The caller is not authorized yet, and only Go's syntax has a bounded cost.
     let in_go = Regex::new(&query.template.regexp, TEMPLATE_REGEX_BYTES_MAX);
+    if let Err(error @ RegexError::TooLarge(_)) = in_go {
+        return Err(HttpError::bad(format!(
+            "Invalid prepared query: Template.Regexp {:?}: {error}; replace large counts of repetition with + or *",
+            query.template.regexp
+        )));
+    }
     let in_go = in_go.map_err(|error| format!("Bad Regexp: {error}"));
     in_go.and_then(|_| check_template(query)).map_err(|why| {
         let said = super::APPLY_FAILED;
@@ -173,9 +196,6 @@ fn problem(query: &Definition) -> Result<(), String> {
     if service.service.is_empty() {
         return Err("Must provide a Service name to query".to_owned());
     }
-    if !service.sameness_group.is_empty() || !service.peer.is_empty() {
-        return Err("sameness groups and cluster peering are not supported".to_owned());
-    }
     let failover = &service.failover;
     if failover.nearest_n < 0 {
         let nearest = failover.nearest_n;
@@ -190,6 +210,8 @@ fn problem(query: &Definition) -> Result<(), String> {
         _ if ttl.is_empty() => Ok(()),
         None => Err(format!("Bad DNS TTL '{ttl}': {}", duration_error(ttl))),
         Some(ns) if ns < 0 => Err(format!("DNS TTL '{ns}', must be >=0")),
+        // Only a native client's command can still have them.
+        Some(_) if has_days(ttl) => Err(format!("Bad DNS TTL '{ttl}': give days as hours")),
         Some(_) => Ok(()),
     }
 }
@@ -197,6 +219,17 @@ fn problem(query: &Definition) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_query_that_only_consul_accepts_gets_400() {
+        for body in [
+            r#"{"Name": "q", "Service": {"Service": "web", "Peer": "other"}}"#,
+            r#"{"Service": {"Service": "web"}, "Template": {"Type": "name_prefix_match", "Regexp": "(a{1000}){1000}"}}"#,
+        ] {
+            let refusal = check(&query(body.as_bytes()).unwrap()).unwrap_err();
+            assert_eq!(refusal.status.as_u16(), 400, "{body}");
+        }
+    }
 
     #[test]
     fn bodies_are_read_as_consul_reads_them() {
@@ -250,10 +283,6 @@ mod tests {
             (
                 r#"{"Name": "q", "Service": {"Service": "web", "Failover": {"NearestN": 1, "Targets": [{"Datacenter": "dc2"}]}}}"#,
                 invalid("Targets cannot be populated with NearestN or Datacenters"),
-            ),
-            (
-                r#"{"Name": "q", "Service": {"Service": "web", "Peer": "other"}}"#,
-                invalid("sameness groups and cluster peering are not supported"),
             ),
             (
                 r#"{"Name": "q", "Service": {"Service": "web", "NodeMeta": {"": "x"}}}"#,

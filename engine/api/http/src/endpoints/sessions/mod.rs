@@ -18,7 +18,7 @@ use curia_io::random::random_uuid;
 use curia_query::SessionQuery;
 use curia_state::records::{ServiceCheck, Session, catalog::SERF_HEALTH};
 use curia_syntax::{
-    durations::{parse_duration, print_duration},
+    durations::{has_days, parse_duration, print_duration, without_days},
     go_compat::duration_error,
 };
 use http::{Method, StatusCode};
@@ -234,6 +234,13 @@ pub(crate) fn parse(body: &[u8]) -> Result<Session, HttpError> {
 /// still unbinds the session, its entries are added to `NodeChecks`, and `serfHealth` in it is ignored.
 fn node_checks(node_checks: Option<Vec<String>>, checks: Option<Vec<String>>) -> Vec<String> {
     let serf_health = || vec![SERF_HEALTH.to_owned()];
+    // Some libraries have only one of the lists, and some always send both. Neither may undo this check.
+    let mut named = node_checks.iter().chain(&checks).flatten();
+    if named.any(|id| id == OUTLIVES_NODE) {
+        let checks = checks.filter(|checks| *checks != serf_health());
+        let all = BTreeSet::from_iter(node_checks.into_iter().chain(checks).flatten());
+        return Vec::from_iter(all);
+    }
     let mut bound = node_checks.unwrap_or_else(serf_health);
     match checks {
         Some(checks) if checks.is_empty() => Vec::new(),
@@ -282,9 +289,8 @@ pub(crate) fn validate(session: &mut Session, ttl_min: Duration) -> Result<(), H
     if session.node_checks.iter().any(|it| it == OUTLIVES_NODE)
         && (session.ttl_ms == 0 || checks > 1)
     {
-        return Err(HttpError::internal(format!(
-            "Invalid Session: only a TTL ends a session with '{OUTLIVES_NODE}'; set TTL, and list it in NodeChecks \
-             without any other check"
+        return Err(HttpError::bad(format!(
+            "Invalid Session: only a TTL ends a session with '{OUTLIVES_NODE}'; set TTL, and list no other check"
         )));
     }
     Ok(())
@@ -303,12 +309,19 @@ fn set_ttl_ms(session: &mut Session, ttl_min: Duration) -> Result<(), HttpError>
     })?;
     let least = ttl_min.as_nanos() as i64;
     if ns != 0 && !(least..=TTL_NS_MAX).contains(&ns) {
+        let shortest = print_duration(least);
+        let longest = print_duration(TTL_NS_MAX);
+        // No client of Consul expects an answer to days.
+        if has_days(ttl) {
+            return Err(HttpError::bad(format!(
+                "Invalid Session TTL '{ttl}': give a duration from {shortest} to {longest}, and renew the session"
+            )));
+        }
         return Err(HttpError::internal(format!(
-            "Invalid Session TTL '{ns}', must be between [{}={}]",
-            print_duration(least),
-            print_duration(TTL_NS_MAX)
+            "Invalid Session TTL '{ns}', must be between [{shortest}={longest}]"
         )));
     }
+    session.ttl = without_days(ttl).into_owned();
     session.ttl_ms = (ns as u64).div_ceil(1_000_000);
     Ok(())
 }
@@ -372,6 +385,20 @@ mod tests {
         assert_eq!(bound(r#"{"Checks":[]}"#), none);
         assert_eq!(bound(r#"{"Checks":[],"NodeChecks":["b"]}"#), none);
         assert_eq!(bound(r#"{"Checks":["a"],"NodeChecks":[]}"#), none);
+    }
+
+    #[test]
+    fn either_list_lets_a_session_outlive_its_node() {
+        for body in [
+            r#"{"checks":["curia:outlives-node"]}"#,
+            r#"{"Checks":["curia:outlives-node"],"NodeChecks":[]}"#,
+            r#"{"Checks":["curia:outlives-node"],"NodeChecks":["curia:outlives-node"]}"#,
+            r#"{"Checks":null,"NodeChecks":["curia:outlives-node"]}"#,
+            r#"{"Checks":["serfHealth"],"NodeChecks":["curia:outlives-node"]}"#,
+        ] {
+            let session = parse(body.as_bytes()).unwrap();
+            assert_eq!(session.node_checks, [OUTLIVES_NODE], "{body}");
+        }
     }
 
     /// As in Consul 1.8.7, a `null` list binds a session to no check, not even `serfHealth`. Some clients

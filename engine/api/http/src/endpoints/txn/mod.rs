@@ -427,7 +427,7 @@ fn decode_value(item: &KvItem<'_>, bytes_max: usize) -> Result<Vec<u8>, HttpErro
         .map_err(|error| {
             let key = &item.key;
             HttpError::bad(format!(
-                "Failed to parse body: value of key {key:?}: {error}"
+                "Failed to parse body: value of key {key:?}: {error} Give it in Base64."
             ))
         })?;
     check_value(item.key.as_bytes(), &value, bytes_max)?;
