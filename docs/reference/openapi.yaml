@@ -35,7 +35,9 @@ info:
     | Request | Handling |
     |---|---|
     | unknown query parameter | Ignored, except in a `POST` to a key. |
-    | misspelling of a parameter that decides what a write changes (`recurce`, `Cas`, `aquire`) | 400, with the likely name. |
+    | misspelling of a parameter that decides what a write changes (`recurce`, `Cas`, `aquire`, `ends`) | 400, with the likely name. |
+    | parameter of a listing or of a `POST` to a key (`end`, `max`, `ttl`) in another write | 400. |
+    | field that its verb does not use, in a transaction | 409, except that Consul's verbs ignore `Value`, `Flags`, `Index` and `Session`, as in Consul. |
     | `ns`, `partition`, as parameter, header or field | `default` and `*` are accepted. Other values are rejected, so that tenants never share data by accident. |
     | `peer` in the catalog | Empty result. |
     | `sg`, `merge-central-config`, `local-only` | No effect. |
@@ -66,7 +68,7 @@ info:
     | Prepared queries | Templates substitute names and regular expression groups, without HIL arithmetic or conditionals. A query that could never execute, such as one that names a peer, is rejected when stored. |
     | Config entries | Field names and types are validated, and served in Consul's spelling. Values and relations between entries are not validated. Unknown fields are rejected, except in native writes and in kinds that Consul still extends, where `config write` refuses misspellings. |
     | `filter` syntax | Spaces are optional where unambiguous, and strings may contain `\"`. `matches` is false for a missing map key; in Consul 1.21 it is true. |
-    | Regular expressions | In a filter, one compiles to at most 128 KiB, which `.{1,1000}` exceeds. A binding rule may also have the syntax of Rust's `regex`, such as `(?x)`. |
+    | Regular expressions | Those of a filter share 1 MiB when compiled, and one has at most half, which suffices for `.{1,1000}`. A binding rule may also have the syntax of Rust's `regex`, such as `(?x)`. |
     | Connect query without `service:read` on the name | Returns an empty list. Consul's `/v1/health/connect` answers 403. |
     | Writing a `service-resolver`, `service-router` or `service-splitter` | Needs no `service:read` on the services that it refers to. |
     | Reading a `jwt-provider` or `sameness-group` | Needs `mesh:read`. Consul also shows the first to a token that may write any service, and the second to all. |
@@ -3290,7 +3292,7 @@ components:
       type: integer
       format: int64
     Duration:
-      description: Numbers with the units `ns`, `us`, `ms`, `s`, `m` or `h`, such as `15s` or `1m30s`.
+      description: Numbers with the units `ns`, `us`, `ms`, `s`, `m`, `h` or `d`, such as `15s` or `1m30s`.
       type: string
     Bytes:
       description: Bytes in Base64; `null` for none.
@@ -3613,7 +3615,7 @@ components:
           description: >-
             The IDs of the node's checks that end the session when they turn critical. The default is `["serfHealth"]`.
             That check fails when the node's agent falls silent. A node without an agent lacks it, so pass `[]`.
-            With a TTL, `["curia:outlives-node"]` binds it neither to a check nor to its node.
+            With a TTL, `["curia:outlives-node"]` binds it neither to a check nor to its node. That works in `Checks` too.
         ServiceChecks:
           type: array
           items: {$ref: '#/components/schemas/SessionCheck'}

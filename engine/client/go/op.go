@@ -119,6 +119,11 @@ func OpCheckSession(key, session string) Op {
 // WithFlags returns an [OpPut], [OpCAS], [OpAppend] or [OpLock] that stores
 // flags beside the value.
 func (o Op) WithFlags(flags uint64) Op {
+	switch o.op.Verb {
+	case wire.VerbSet, wire.VerbCAS, wire.VerbSetTTL, wire.VerbCASTTL, wire.VerbAppend, wire.VerbLock:
+	default:
+		return o.refuse("it stores no flags; use WithFlags on OpPut, OpCAS, OpAppend or OpLock")
+	}
 	o.op.Flags = flags
 	return o
 }
@@ -140,7 +145,7 @@ func (o Op) WithTTL(ttl time.Duration) Op {
 
 // KeepTTL returns an [OpPut] or [OpCAS] that leaves the key's deadline as it is.
 func (o Op) KeepTTL() Op {
-	if o.op.Verb == wire.VerbExpire || !o.takeTTL() {
+	if o.op.Verb == wire.VerbExpire || o.op.Verb == wire.VerbAppend || !o.takeTTL() {
 		return o.refuse("it cannot keep a TTL; use KeepTTL on OpPut or OpCAS")
 	}
 	o.op.Args.TTLMs, o.op.Args.KeepTTL = 0, true

@@ -37,6 +37,7 @@ func TestInvalidOperationsAreNotSent(t *testing.T) {
 		OpPut("a", nil).WithTTL(0), OpPut("a", nil).WithTTL(time.Second - 1), OpPut("a", nil).WithTTL(wire.TTLMax + 1),
 		OpExpire("a", -time.Second), OpExpire("a", time.Second).KeepTTL(), OpDelete("a").WithTTL(time.Second),
 		OpGet("a").KeepTTL(), OpPut("a", nil).WithMin(0), OpAppend("a", nil).WithMax(0), OpAdd("", 1),
+		OpAdd("a", 1).WithFlags(7), OpExpire("a", 0).WithFlags(7), OpDelete("a").WithFlags(7), OpAppend("a", nil).KeepTTL(),
 		OpAppend(long[:wire.KeyBytesMax-wire.SequenceSuffixBytes+1], nil),
 		OpRange("a", Range{Limit: -1}), OpRange("a", Range{End: long}), OpRange("a", Range{After: long[1:]}),
 	} {

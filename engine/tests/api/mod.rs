@@ -7,5 +7,6 @@ mod gotchas;
 mod hello;
 mod invalid_input;
 mod matrix;
+mod ordinary_input;
 mod refusals;
 mod unusual_input;

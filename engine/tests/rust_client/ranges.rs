@@ -123,6 +123,7 @@ async fn mistakes(client: &Client) {
     for (txn, remedy) in [
         (Txn::new().put("k", "").with_ttl(Duration::ZERO), "1 s to"),
         (Txn::new().delete("k").with_ttl(HOUR), "must follow"),
+        (Txn::new().append("k/", "").keep_ttl(), "must follow"),
         (Txn::new().put("k", "").within(0..=1), "must follow"),
         (Txn::new().range(Range::prefix("k/").end(long)), "the limit"),
     ] {

@@ -102,6 +102,34 @@ impl TxnVerb {
         )
     }
 
+    /// Whether the verb writes the operation's value and flags.
+    #[inline]
+    pub fn takes_value(self) -> bool {
+        use KvVerb::{Cas, Lock, Set, Unlock};
+        matches!(
+            self,
+            Self::Kv(Set | Cas | Lock | Unlock) | Self::SetTtl | Self::CasTtl | Self::Append
+        )
+    }
+
+    /// Whether the verb compares the operation's index.
+    #[inline]
+    pub fn takes_index(self) -> bool {
+        matches!(
+            self,
+            Self::Kv(KvVerb::Cas | KvVerb::DeleteCas) | Self::CheckIndex | Self::CasTtl
+        )
+    }
+
+    /// Whether the verb uses the operation's session.
+    #[inline]
+    pub fn takes_session(self) -> bool {
+        matches!(
+            self,
+            Self::Kv(KvVerb::Lock | KvVerb::Unlock) | Self::CheckSession
+        )
+    }
+
     /// The verb's number in a command.
     pub fn number(self) -> u8 {
         match self {
@@ -167,6 +195,25 @@ impl<'a> TxnOp<'a> {
             args: TxnArgs::None,
         }
     }
+
+    /// The name of a field that is set, and that the verb would ignore.
+    ///
+    /// An agent refuses such an operation from a client. Decoding accepts it, because old logs have some.
+    #[inline]
+    pub fn ignored_field(&self) -> Option<&'static str> {
+        let verb = self.verb;
+        if !self.value.is_empty() && !verb.takes_value() {
+            Some("value")
+        } else if self.flags != 0 && !verb.takes_value() {
+            Some("flags")
+        } else if self.index != 0 && !verb.takes_index() {
+            Some("index")
+        } else if !self.session.is_empty() && !verb.takes_session() {
+            Some("session")
+        } else {
+            None
+        }
+    }
 }
 
 /// The operations of a transaction, in their order.
@@ -209,6 +256,19 @@ impl<'a> TxnOps<'a> {
         (0..self.len()).map(move |at| match source {
             Source::Decoded(ops) => read_op(&ops, at).expect("checked when it was decoded"),
             Source::Given(ops) => ops[at],
+        })
+    }
+
+    /// The operations, each with the name of an argument that it has, and that decoding drops for its verb.
+    pub fn with_dropped_args(
+        &self,
+    ) -> impl Iterator<Item = (TxnOp<'a>, Option<&'static str>)> + use<'a> {
+        let source = self.0;
+        (0..self.len()).map(move |at| match source {
+            Source::Decoded(ops) => {
+                read_with_dropped_arg(&ops, at).expect("checked when it was decoded")
+            }
+            Source::Given(ops) => (ops[at], None),
         })
     }
 
@@ -263,6 +323,16 @@ impl Eq for TxnOps<'_> {}
 fn read_op<'a>(ops: &Tables<'a>, at: usize) -> Result<TxnOp<'a>, WireError> {
     let fields = ops.get(at).and_then(|op| OpFields::read(&op));
     fields.ok_or_else(out_of_bounds)?.check()
+}
+
+fn read_with_dropped_arg<'a>(
+    ops: &Tables<'a>,
+    at: usize,
+) -> Option<(TxnOp<'a>, Option<&'static str>)> {
+    let fields = OpFields::read(&ops.get(at)?)?;
+    let op = fields.check().ok()?;
+    let args = fields.args.as_ref();
+    Some((op, args.and_then(|args| args.dropped_for(op.verb))))
 }
 
 fn read_key<'a>(ops: &Tables<'a>, at: usize) -> Option<(TxnVerb, &'a [u8])> {

@@ -180,6 +180,21 @@ impl<'a> ArgsFields<'a> {
         self.range.start.len() + self.range.end.len()
     }
 
+    /// The name of an argument that is set, and that `verb` does not have.
+    pub(crate) fn dropped_for(&self, verb: TxnVerb) -> Option<&'static str> {
+        let has_ttl = self.ttl_ms != 0 || self.keep_ttl;
+        let has_addition = self.delta != 0 || self.min != i64::MIN || self.max != i64::MAX;
+        if has_ttl && (verb.reads() || !verb.has_args()) {
+            Some("TTL")
+        } else if has_addition && verb != TxnVerb::Add {
+            Some("delta, min or max")
+        } else if self.range != KeyRange::default() && verb != TxnVerb::GetRange {
+            Some("range")
+        } else {
+            None
+        }
+    }
+
     /// The arguments of a verb that [has some](TxnVerb::has_args), if they are valid for it and its key.
     #[inline]
     pub(crate) fn check(&self, verb: TxnVerb, key: &[u8]) -> Result<TxnArgs<'a>, WireError> {

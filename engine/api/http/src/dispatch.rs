@@ -141,7 +141,8 @@ fn params_of<'p>(
     };
     let decisive: Decisive = match family {
         Family::Agent => params::OF_AGENTS,
-        Family::Autopilot | Family::Config => params::OF_KEYS,
+        Family::Autopilot | Family::Config => params::OF_ENTRIES,
+        Family::Migration | Family::Snapshot => params::OF_RESTORES,
         Family::Event => params::OF_EVENTS,
         _ => &[],
     };

@@ -16,7 +16,7 @@ use curia_fsm::{
 use curia_query::{RecordQuery, prepared::Definition};
 use curia_state::records::Session;
 use http::StatusCode;
-use wire::{Command, Failure, FailureKind, QueryBody};
+use wire::{Command, Failure, FailureKind, QueryBody, TxnOp};
 
 use crate::{
     endpoints::{
@@ -101,8 +101,8 @@ fn check_command(
         (Command::Kv(kv), _) => check_value(kv.key, kv.value, value_max),
         (Command::Txn(ops), _) => {
             check_count(ops.len(), limits.txn_ops_max)?;
-            ops.iter()
-                .try_for_each(|op| check_value(op.key, op.value, value_max))
+            ops.with_dropped_args()
+                .try_for_each(|(op, dropped)| key_op(&op, dropped, value_max))
         }
         (_, Some(RecordOp::Txn(txn))) => mixed_txn(txn, limits),
         (_, Some(RecordOp::Register(request))) => {
@@ -122,10 +122,28 @@ fn check_command(
     }
 }
 
+/// `dropped` names an argument that was lost in decoding `op`.
+#[inline]
+fn key_op(op: &TxnOp<'_>, dropped: Option<&str>, value_max: usize) -> Result<(), HttpError> {
+    if let Some(field) = dropped.or(op.ignored_field()) {
+        return Err(ignored(op, field));
+    }
+    check_value(op.key, op.value, value_max)
+}
+
+#[cold]
+fn ignored(op: &TxnOp<'_>, field: &str) -> HttpError {
+    HttpError::bad(format!(
+        "The operation {:?} on key {:?} takes no {field}: leave that out, or use a verb that takes it",
+        op.verb,
+        String::from_utf8_lossy(op.key)
+    ))
+}
+
 fn mixed_txn(txn: &MixedTxn, limits: &HttpLimits) -> Result<(), HttpError> {
     check_count(txn.ops.len(), limits.txn_ops_max)?;
     txn.ops.iter().try_for_each(|op| match op {
-        MixedOp::Kv(op) => check_value(&op.key, &op.value, limits.value_bytes_max),
+        MixedOp::Kv(op) => key_op(&op.op(), None, limits.value_bytes_max),
         MixedOp::Service { verb, service } => check_service(*verb, service).map_err(HttpError::bad),
         _ => Ok(()),
     })
@@ -138,6 +156,10 @@ fn session(given: &Session, limits: &HttpLimits) -> Result<(), HttpError> {
         ..given.clone()
     };
     sessions::validate(&mut session, limits.session_ttl_min)?;
+    if session.ttl != given.ttl {
+        let why = format!("Session TTL '{}': give days as hours", given.ttl);
+        return Err(HttpError::bad(why));
+    }
     match session.ttl_ms == given.ttl_ms {
         true => Ok(()),
         false => Err(HttpError::bad(format!(
@@ -183,7 +205,7 @@ mod tests {
     };
     use curia_query::prepared::ServiceQuery;
     use curia_state::records::{Check, JsonText, Service};
-    use wire::{KvCommand, KvVerb, TxnOp, TxnOps, TxnVerb};
+    use wire::{KvCommand, KvVerb, TxnOps, TxnVerb};
 
     use super::*;
 

@@ -176,6 +176,10 @@ impl Txn {
 
     /// Lets the preceding `put` or `cas` keep the deadline of its key.
     pub fn keep_ttl(self) -> Self {
+        let verb = self.ops.last().map(|op| op.verb);
+        if matches!(verb, Some(TxnVerb::Append | TxnVerb::Expire)) {
+            return self.mistaken("`keep_ttl` must follow `put` or `cas`");
+        }
         self.set_ttl(Ttl::Keep)
     }
 

@@ -178,7 +178,7 @@ pub fn txn(ops: &[(TxnVerb, &str)]) -> Bytes {
         .map(|(verb, key)| TxnOp {
             verb: *verb,
             key: key.as_bytes(),
-            value: b"1",
+            value: if verb.takes_value() { b"1" } else { b"" },
             flags: 0,
             index: 0,
             session: b"",

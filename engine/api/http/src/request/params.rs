@@ -4,9 +4,10 @@
 //! `url.Values.Get`. Unknown names are ignored, as in Consul, because clients send parameters of other
 //! versions and editions.
 //!
-//! There is one exception. A write is refused if a name looks like a misspelling of a parameter that decides
+//! There are two exceptions. A write is refused if a name looks like a misspelling of a parameter that decides
 //! *what* it changes ([`Decisive`]): `DELETE …?recurce` would delete one key instead of many, and
-//! `PUT …?Cas=7` would overwrite another client's write.
+//! `PUT …?Cas=7` would overwrite another client's write. And a write of anything but a key is refused if it has one of
+//! [`ONLY_OF_KEYS`]: `session/create?ttl=30s` would make a session that never ends.
 
 use std::borrow::Cow;
 
@@ -25,12 +26,21 @@ use crate::error::HttpError;
 /// The parameters that decide what a write changes.
 pub(crate) type Decisive = &'static [&'static str];
 
-/// For keys and config entries.
+/// For keys.
 pub(crate) const OF_KEYS: Decisive = &["acquire", "cas", "flags", "recurse", "release"];
+/// For config entries and autopilot.
+pub(crate) const OF_ENTRIES: Decisive = &["cas"];
+/// For restores.
+pub(crate) const OF_RESTORES: Decisive = &["accept-loss", "grace"];
 /// For events.
 pub(crate) const OF_EVENTS: Decisive = &["node", "service", "tag"];
 /// For the agent's endpoints.
 pub(crate) const OF_AGENTS: Decisive = &["enable", "prune", "replace-existing-checks"];
+
+/// Parameters of `/v1/kv/` that Consul has on no route.
+const ONLY_OF_KEYS: [&str; 9] = [
+    "add", "append", "end", "expire", "keep-ttl", "max", "min", "start", "ttl",
+];
 
 /// The headers that name a tenant, each with its equivalent parameter.
 const TENANTS: [(&str, &str); 2] = [
@@ -107,8 +117,11 @@ impl<'q> Params<'q> {
             }
         }
         (params.dc).take_if(|dc| dc.is_empty() || datacenter.is_none_or(|own| own == dc));
-        if parts.method != Method::GET && params.dc.is_none() {
+        if parts.method != Method::GET && params.dc.is_none() && params.has_others() {
             params.refuse_misspellings(decisive)?;
+            if decisive != OF_KEYS {
+                params.refuse_those_of_keys()?;
+            }
         }
         Ok(params)
     }
@@ -179,6 +192,29 @@ impl<'q> Params<'q> {
         Ok(())
     }
 
+    fn refuse_those_of_keys(&self) -> Result<(), HttpError> {
+        for (name, _) in &self.others {
+            if ONLY_OF_KEYS
+                .iter()
+                .any(|own| own.eq_ignore_ascii_case(name))
+            {
+                return Err(HttpError::bad(format!(
+                    "Query parameter {} applies only to /v1/kv/: remove it, or use a field of the body",
+                    quote(name)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// A parameter that only some endpoints know, and the one of `names` that it spells or misspells.
+    pub(crate) fn first_like(&self, names: &[&'static str]) -> Option<(&str, &'static str)> {
+        self.others.iter().find_map(|(given, _)| {
+            let meant = names.iter().find(|meant| is_misspelling(given, meant))?;
+            Some((&**given, *meant))
+        })
+    }
+
     /// Refuses likely misspellings of the `decisive` names.
     pub(crate) fn refuse_misspellings(&self, decisive: Decisive) -> Result<(), HttpError> {
         for (name, _) in &self.others {
@@ -220,7 +256,8 @@ impl<'q> Params<'q> {
             .split('&')
             .filter_map(|pair| pair.split_once('='));
         pairs.any(|(name, value)| {
-            leniently(name) == switch && matches!(value, "0" | "false" | "False" | "no")
+            let is_value = |word: &&str| word.eq_ignore_ascii_case(value);
+            leniently(name) == switch && ["0", "f", "false", "no", "off"].iter().any(is_value)
         })
     }
 

@@ -12,7 +12,7 @@ use curia_gateway::{
     Gateway, RowBatch, RowStream, ServerRequests, audit::Effect, auth::forbidden, metrics::Timed,
     txn_answer::TxnAnswer,
 };
-use curia_syntax::go_compat::quote;
+use curia_syntax::go_compat::{parse_bool, quote};
 use http::{Method, StatusCode};
 use wire::{
     Addition, Command, Index, Ttl, TxnArgs, TxnErrorCode, TxnOp, TxnOps, TxnVerb,
@@ -30,7 +30,7 @@ use crate::{
     },
     request::{
         body::{BodyLimit, Upload},
-        params::{Decisive, Params},
+        params::{Decisive, OF_KEYS, Params},
         ttl,
     },
     response::{
@@ -44,6 +44,19 @@ pub(crate) const CONSULS_METHODS: &[Method] = &[Method::GET, Method::PUT, Method
 
 /// The parameters that choose a write. The first that a request has applies.
 const WRITES: Decisive = &["add", "append", "expire", "ttl", "keep-ttl"];
+/// The bounds of an addition.
+const BOUNDS: &[&str] = &["min", "max"];
+/// The parameters that narrow a read. A write that ignored one would change more than its caller has named.
+const OF_READS: &[&str] = &[
+    "count",
+    "end",
+    "exact",
+    "limit",
+    "reverse",
+    "start",
+    "start-after",
+    "watch",
+];
 /// The parameters that clients send with any request.
 const COMMON: [&str; 10] = [
     "audited",
@@ -58,10 +71,11 @@ const COMMON: [&str; 10] = [
     "unprintable",
 ];
 
-/// Refuses a `PUT` or `DELETE` with a parameter that chooses a `POST`'s write, or with its misspelling.
+/// Refuses a `PUT` or `DELETE` with a parameter of a `POST` or of a listing, or with its misspelling.
 #[inline]
 pub(crate) fn refuse_its_parameters(method: &Method, params: &Params<'_>) -> Result<(), HttpError> {
-    if params.has_others() && matches!(*method, Method::PUT | Method::DELETE) {
+    let is_unusual = params.has_others() || params.separator.is_some();
+    if is_unusual && matches!(*method, Method::PUT | Method::DELETE) {
         return refuse_write(method, params);
     }
     Ok(())
@@ -69,12 +83,43 @@ pub(crate) fn refuse_its_parameters(method: &Method, params: &Params<'_>) -> Res
 
 #[cold]
 fn refuse_write(method: &Method, params: &Params<'_>) -> Result<(), HttpError> {
-    match write_of(params) {
-        Some(name) => Err(HttpError::bad(format!(
+    if let Some(name) = write_of(params) {
+        return Err(HttpError::bad(format!(
             "?{name} needs the method POST, because Consul and curia 0.9 would ignore it in a {method}"
-        ))),
-        None => params.refuse_misspellings(WRITES),
+        )));
     }
+    params.refuse_misspellings(WRITES)?;
+    if let Some((given, _)) = params.first_like(BOUNDS) {
+        return Err(HttpError::bad(format!(
+            "Query parameter {} does not go with a {method}: ?min and ?max bound a POST with ?add",
+            quote(given)
+        )));
+    }
+    if let Some((given, meant)) = params.first_like(OF_READS) {
+        if OF_READS.contains(&given) {
+            return Err(for_reading(given));
+        }
+        return Err(HttpError::bad(format!(
+            "Unknown query parameter {}, and ?{meant} is for reading only: nothing was changed",
+            quote(given)
+        )));
+    }
+    // Consul would delete the whole prefix.
+    if method == Method::DELETE && params.recurse && !params.denies("recurse") {
+        for (name, value) in [
+            ("filter", params.get("filter")),
+            ("separator", params.separator.as_deref()),
+        ] {
+            if value.is_some_and(|value| !value.is_empty()) {
+                return Err(for_reading(name));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn for_reading(name: &str) -> HttpError {
+    HttpError::bad(format!("?{name} is for reading only: nothing was changed"))
 }
 
 fn write_of(params: &Params<'_>) -> Option<&'static str> {
@@ -90,10 +135,11 @@ pub(crate) async fn answer<G: Gateway>(
 ) -> Outcome<G> {
     let context = request.context;
     let parts = request.parts;
-    let params = Params::of(parts, Some(&context.info.datacenter), WRITES)?;
+    let params = Params::of(parts, Some(&context.info.datacenter), OF_KEYS)?;
     if let Some(datacenter) = &params.dc {
         return datacenters::forward(request, body, datacenter).await;
     }
+    params.refuse_misspellings(WRITES)?;
     let Some(write) = write_of(&params) else {
         return Ok(not_allowed(&parts.method, CONSULS_METHODS).expect("Consul has no POST"));
     };
@@ -181,9 +227,22 @@ fn check_names(write: &str, takes: &[&str], params: &Params<'_>) -> Result<(), H
             quote(&name)
         )));
     }
+    for name in takes.iter().chain([&write]) {
+        if params.names().filter(|given| given == name).count() > 1 {
+            return Err(HttpError::bad(format!(
+                "?{name} is given more than once: keep one"
+            )));
+        }
+    }
     for switch in ["append", "keep-ttl"] {
-        if !matches!(params.get(switch), None | Some("" | "1" | "true")) {
-            return Err(HttpError::bad(format!("?{switch} takes no value")));
+        if let Some(value) = params.get(switch)
+            && !value.is_empty()
+            && parse_bool(value) != Some(true)
+        {
+            return Err(HttpError::bad(format!(
+                "?{switch} takes no value, and has {}: remove that, or the parameter",
+                quote(value)
+            )));
         }
     }
     params.exclusive(&["ttl", "keep-ttl"].map(|name| params.get(name).is_some()))
@@ -199,8 +258,10 @@ fn number<N: std::str::FromStr>(
     };
     // The plus of `add=+1` is decoded as a space.
     text.trim_start().parse().map_err(|_| {
+        let is_signed = "-1".parse::<N>().is_ok();
+        let sign = if is_signed { "" } else { ", without a minus" };
         HttpError::bad(format!(
-            "Invalid {name} {}: give a decimal integer of 64 bits",
+            "Invalid {name} {}: give a decimal integer of 64 bits{sign}",
             quote(text)
         ))
     })

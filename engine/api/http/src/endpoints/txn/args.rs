@@ -1,13 +1,14 @@
 //! The arguments of the KV verbs that Consul lacks: a TTL, an addition or a range.
 //!
-//! A field that its verb would ignore is refused, because a `set` with a `TTL` would keep its key for ever.
+//! A field that its verb would ignore is refused, because a `set` with a `TTL` would keep its key for ever. Only
+//! Consul's own verbs ignore Consul's own fields, because its clients copy whole entries into operations.
 
 use wire::{
     Addition, KeyRange, KvVerb, Ttl, TxnArgs, TxnVerb,
     limits::{BOUND_BYTES_MAX, KEY_BYTES_MAX, SEQUENCE_SUFFIX_BYTES},
 };
 
-use super::KvItem;
+use super::{KvItem, value::KvValue};
 use crate::request::ttl;
 
 /// The arguments of an operation with `verb`, or why they are invalid.
@@ -29,6 +30,11 @@ fn has_addition(item: &KvItem<'_>) -> bool {
 
 fn has_range(item: &KvItem<'_>) -> bool {
     !item.start.is_empty() || !item.end.is_empty() || item.reverse == Some(true) || item.limit > 0
+}
+
+fn has_value(item: &KvItem<'_>) -> bool {
+    let mut decoded = item.value.iter().flat_map(KvValue::decode);
+    decoded.any(|value| !value.is_empty())
 }
 
 #[cold]
@@ -71,10 +77,10 @@ fn check_fields(item: &KvItem<'_>, verb: TxnVerb) -> Result<(), String> {
         _ if has_range(item) && verb != TxnVerb::GetRange => {
             ("Start, End, Reverse or Limit", "get-range")
         }
-        _ if item.index != 0 && verb.has_args() && verb != TxnVerb::CasTtl => {
-            ("Index", "check-index before it")
-        }
-        _ if !item.session.is_empty() && verb.has_args() => ("Session", "check-session before it"),
+        _ if item.index != 0 && !verb.takes_index() => ("Index", "check-index before it"),
+        _ if !item.session.is_empty() => ("Session", "check-session before it"),
+        _ if !verb.takes_value() && has_value(item) => ("Value", "set or set-ttl to write one"),
+        _ if !verb.takes_value() && item.flags != 0 => ("Flags", "set or set-ttl to write them"),
         _ => return Ok(()),
     };
     Err(format!(
