@@ -41,14 +41,16 @@ info:
     | `sg`, `merge-central-config`, `local-only` | No effect. |
     | `leader` | Only turns off `discovery_max_stale`, as `consistent`, `stale`, `max_stale` and `cached` do. |
     | near miss of an absent field (`Chek`, `TLL`) | 400, with the likely name. |
-    | request of a foreign web page, or with a foreign `Host` on loopback | 403; see `http_config.allowed_hosts`. |
+    | request of a foreign web page, or with a foreign `Host` on loopback or from a browser | 403; see `http_config.allowed_hosts`. |
     | other unknown field in a registration | Ignored. A field of the wrong type is rejected, because Go's client could not read it back. |
     | unknown field in a catalog deregistration | 400, because ignoring a misspelled `ServiceID` would remove the whole node. |
     | unprintable character in the path | 400, as in Consul, unless the request removes something or has `?unprintable`. |
     | unescaped quotes or angle brackets in the URL | Accepted in a connection's first request only, which covers `curl`. |
 
     These names in `Host` are not foreign: IP addresses, names without a dot, the host name, the node name, this machine's
-    names in `/etc/hosts`, `host.docker.internal`, and names below `localhost` and `consul`. A standby cannot validate
+    names in `/etc/hosts`, and names in the agent's DNS domains or in `consul`, `localhost`, `localdomain`, `internal`,
+    `home.arpa`, `crc.testing`, `svc` and `cluster.local`. Except on loopback, neither are names in `local`. A request counts
+    as a browser's if it has `Origin`, or a browser's `Accept-Language` or `User-Agent`. A standby cannot validate
     tokens, so it accepts a foreign name only from `allowed_hosts`.
 
     ## Small differences from Consul

@@ -8,7 +8,7 @@ use std::{
 use serde_json::json;
 
 use crate::cluster::{
-    acl::{ROOT, guarded},
+    acl::{ROOT, guarded_with},
     group::Group,
     server::Server,
 };
@@ -56,7 +56,7 @@ fn a_server_and_a_client_agent_refuse_pages_unless_they_are_allowed() {
         "allowed_hosts": ["site.example"],
         "response_headers": {"Access-Control-Allow-Origin": "http://site.example"},
     }}));
-    let mut client = group.client(4, "a", "a", &[&join, "-ui"]);
+    let mut client = group.client(4, "a", "a", &[&join, "-ui", "-alt-domain=corp.example"]);
     for agent in [&mut open, &mut client] {
         agent.start();
         agent.put_until_true("/v1/kv/ready", "");
@@ -77,6 +77,14 @@ fn a_server_and_a_client_agent_refuse_pages_unless_they_are_allowed() {
     }
     assert_eq!(group[0].get_any("/v1/kv/a").status, 404);
     assert_eq!(statuses(&client, "Host: localhost:8500"), SERVED);
+    for name in ["a.node.corp.example", "host.containers.internal"] {
+        assert_eq!(statuses(&client, &format!("Host: {name}:8500")), SERVED);
+    }
+    // Behind a proxy that has replaced the `Host`.
+    for (name, expected) in [("192.0.2.1", SERVED), ("site.example", REFUSED)] {
+        let headers = format!("Host: localhost\r\nOrigin: http://{name}\r\nX-Curia-Dashboard: 1");
+        assert_eq!(statuses(&client, &headers), expected, "{name}");
+    }
     assert_eq!(statuses(&open, FOREIGN), SERVED);
     assert_eq!(statuses(&open, CROSS_SITE), SERVED);
 
@@ -100,7 +108,7 @@ fn a_server_and_a_client_agent_refuse_pages_unless_they_are_allowed() {
 
 #[test]
 fn only_a_valid_token_excuses_a_foreign_host() {
-    let group = guarded(1, json!({"default_policy": "allow"}));
+    let group = guarded_with(1, json!({"default_policy": "allow"}), &["-ui"]);
     let with =
         |headers, token| statuses(&group[0], &format!("{headers}\r\nX-Consul-Token: {token}"));
     for token in ["", "anonymous", "made-up"] {
@@ -108,4 +116,6 @@ fn only_a_valid_token_excuses_a_foreign_host() {
     }
     assert_eq!(with(FOREIGN, ROOT), SERVED);
     assert_eq!(with(CROSS_SITE, ROOT), REFUSED);
+    let dashboard = format!("GET /ui/ HTTP/1.1\r\n{FOREIGN}\r\n\r\n");
+    assert_eq!(status(&group[0], &dashboard), 200);
 }

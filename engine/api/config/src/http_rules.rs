@@ -19,6 +19,8 @@ pub struct HttpRules {
     pub allowed_hosts: BTreeSet<String>,
     /// The names of this machine, likewise.
     pub own_names: BTreeSet<String>,
+    /// The domains of the agent's DNS, likewise.
+    pub own_domains: Vec<String>,
     /// The ports of HTTP and HTTPS that are bound to every address, and so are no loopback listeners.
     pub wildcard_ports: Vec<u16>,
     /// `ui_config.enabled`: whether `/ui/` serves the dashboard.

@@ -117,7 +117,8 @@ async function send(path, options) {
     response = await fetch(url, {
       method,
       body,
-      headers: secret ? { "X-Consul-Token": secret } : {},
+      // No page of another origin can send the first, so the agent accepts a write whose `Host` a proxy has changed.
+      headers: { "X-Curia-Dashboard": "1", ...(secret && { "X-Consul-Token": secret }) },
       // A browser also queues equal requests behind each other unless its cache is off.
       cache: "no-store",
       redirect: "error",

@@ -93,7 +93,7 @@ pub(crate) struct Admitted<G: Gateway> {
     timer: Option<usize>,
     is_server_error: bool,
     is_kv: bool,
-    /// Whether the request is served only with a valid token, because of its `Host`.
+    /// Whether the request is served only with a valid token, because of the name under which it has reached this agent.
     pub(crate) has_foreign_host: bool,
     /// Whether the request writes. The method decides this, unless a transaction turns out to only read.
     pub(crate) is_write: Cell<bool>,
@@ -189,13 +189,12 @@ impl<G: Gateway> Admitted<G> {
         if let Form::Http(parts) = request.form {
             head::check(parts)?;
             // A link carries none of these headers: the agent that received the request has judged it.
-            match Provenance::of(parts, &context.rules.borrow(), || {
-                request.connection.reached_at()
-            }) {
+            let rules = &context.rules.borrow();
+            match Provenance::of(parts, rules, || request.connection.reached_at()) {
                 Provenance::Allowed => {}
                 Provenance::ForeignHost => self.has_foreign_host = true,
                 refused @ (Provenance::CrossSite | Provenance::CrossSitePost) => {
-                    return Err(refused.into());
+                    return Err(refused.error(parts, rules));
                 }
             }
         }

@@ -19,7 +19,7 @@ use crate::{
     error::HttpError,
     request::{
         body::{BodyLimit, Upload},
-        browser::Provenance,
+        browser::{self, Provenance},
         params::Params,
     },
     response::reply::{Finished, Reply},
@@ -85,6 +85,11 @@ impl<G: Gateway> Request<'_, G> {
 
     /// Refuses a request with a foreign `Host`, unless it has brought a valid token, which no web page knows.
     pub(crate) async fn check_foreign_host(&self) -> Result<(), HttpError> {
+        let rules = Rc::clone(&self.context.rules.borrow());
+        // The dashboard must load before its user can log in.
+        if self.context.acl_resolver.is_enabled() && browser::opens_dashboard(self.parts, &rules) {
+            return Ok(());
+        }
         let params = Params::parse(self.parts.uri.query())?;
         if let Some(token) = presented_token(&self.parts.headers, params.get("token")) {
             let principal = self
@@ -98,7 +103,7 @@ impl<G: Gateway> Request<'_, G> {
                 return Ok(());
             }
         }
-        Err(Provenance::ForeignHost.into())
+        Err(Provenance::ForeignHost.error(self.parts, &rules))
     }
 
     /// Releases the request's permit.

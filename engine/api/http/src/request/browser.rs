@@ -1,21 +1,38 @@
 //! Keeps web pages from using the API through their visitor's browser.
 //!
 //! A page has two ways in. It sends a request to the agent's address, which the browser marks with `Sec-Fetch-Site` or
-//! `Origin`. Or it lets its own name resolve to loopback (DNS rebinding), which only `Host` shows. A page can set none
+//! `Origin`. Or it lets its own name resolve to that address (DNS rebinding), which only `Host` shows. A page can set none
 //! of these headers.
+//!
+//! Programs on other machines use names that the agent cannot know. So only a listener on loopback refuses a foreign name
+//! from everyone, and the others refuse it from browsers.
 
 use std::net::SocketAddr;
 
 use curia_config::http_rules::HttpRules;
-use http::{HeaderValue, Method, StatusCode, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 
 use super::path::{self, Route};
 use crate::error::HttpError;
 
-/// Domains that nobody can register: RFC 6761 reserves the first, and the second is the default of the agent's DNS.
-const PRIVATE_SUFFIXES: [&str; 2] = [".localhost", ".consul"];
-/// The name under which Docker's containers reach the loopback of their host.
-const DOCKER_HOST: &str = "host.docker.internal";
+/// Domains in which nobody can register a name. `internal` has the names of the host in Docker, Podman, Lima and minikube,
+/// and `crc.testing` that in OpenShift Local. `svc` and `cluster.local` have the services of Kubernetes.
+const PRIVATE_DOMAINS: [&str; 8] = [
+    "localhost",
+    "localdomain",
+    "internal",
+    "home.arpa",
+    "crc.testing",
+    "svc",
+    "cluster.local",
+    "consul",
+];
+/// The domain of multicast DNS. Only a machine of the same network can claim a name there.
+const MULTICAST_DOMAIN: &str = "local";
+/// The dashboard sends this header. For a page of another origin a browser would first ask, and be refused.
+const DASHBOARD_HEADER: &str = "x-curia-dashboard";
+/// Most of a header that a refusal shows, bytes. No name in DNS is longer.
+const SHOWN_BYTES_MAX: usize = 300;
 
 /// Where a request comes from, by its headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +43,7 @@ pub enum Provenance {
     CrossSite,
     /// A `POST` for a key from an allowed origin whose pages cannot send a `PUT`.
     CrossSitePost,
-    /// It has reached a loopback listener under a name that may be a page's.
+    /// It has reached the agent, or a proxy before it, under a name that may be a page's.
     ForeignHost,
 }
 
@@ -59,14 +76,19 @@ impl Provenance {
         };
         if is_cross_site && !opens_dashboard(parts, rules) {
             if !allows_origin(rules, origin) {
-                return Self::CrossSite;
-            }
-            if posts_to_key(parts) && !allows_put(rules) {
+                match origin_behind_proxy(&parts.headers) {
+                    None => return Self::CrossSite,
+                    Some(authority) if is_foreign(authority, rules) => return Self::ForeignHost,
+                    Some(_) => {}
+                }
+            } else if posts_to_key(parts) && !allows_put(rules) {
                 return Self::CrossSitePost;
             }
         }
-        if host.is_some_and(|host| !is_address(host.as_bytes()) && is_foreign(host, rules))
-            && reached_at().is_some_and(|address| is_loopback_listener(address, rules))
+        if let Some(host) = host
+            && is_foreign(host.as_bytes(), rules)
+            && let Some(address) = reached_at()
+            && (is_loopback_listener(address, rules) || may_be_rebound(host, &parts.headers))
         {
             return Self::ForeignHost;
         }
@@ -74,30 +96,56 @@ impl Provenance {
     }
 
     /// The text of the 403 for such a request.
-    pub fn refusal(self) -> Option<&'static str> {
-        match self {
-            Self::Allowed => None,
-            Self::CrossSite => Some(
-                "Cross-site request refused: it comes from a web page of another origin. To allow that origin, set \
-                 Access-Control-Allow-Origin in http_config.response_headers; for a dashboard behind a proxy, list \
-                 the proxy's name in http_config.allowed_hosts",
+    pub fn refusal(self, parts: &Parts, rules: &HttpRules) -> Option<String> {
+        let value = |name| parts.headers.get(name).map(HeaderValue::as_bytes);
+        let host = value(header::HOST).unwrap_or_default();
+        let page = match value(header::ORIGIN) {
+            _ if self == Self::Allowed => return None,
+            Some(origin) => format!("a web page of the origin {}", shown(origin)),
+            None => "a web page of another origin".to_owned(),
+        };
+        Some(match self {
+            Self::CrossSitePost => format!(
+                "Cross-site request refused: {page} may write keys only if Access-Control-Allow-Methods in \
+                 http_config.response_headers lists PUT"
             ),
-            Self::CrossSitePost => Some(
-                "Cross-site request refused: a web page of another origin may write keys only if \
-                 Access-Control-Allow-Methods in http_config.response_headers lists PUT",
+            Self::ForeignHost => {
+                let proxy = origin_behind_proxy(&parts.headers);
+                let authority = proxy
+                    .filter(|proxy| is_foreign(proxy, rules))
+                    .unwrap_or(host);
+                format!(
+                    "Host refused: {} is not a name of this agent, and any web page could make its own name resolve to \
+                     this address. Use localhost or an IP address, or send a valid ACL token. If the name is yours, add {} \
+                     to http_config.allowed_hosts",
+                    shown(authority),
+                    shown(name_in(authority).as_bytes())
+                )
+            }
+            _ => format!(
+                "Cross-site request refused: it comes from {page}, and has the Host {}. If a proxy serves both the page \
+                 and this API, let it pass on the Host header with its port. To allow a page from elsewhere, set \
+                 Access-Control-Allow-Origin in http_config.response_headers to that one origin",
+                shown(host)
             ),
-            Self::ForeignHost => Some(
-                "Host refused: this address is on loopback, and the request's Host header has a name that is not \
-                 this machine's. Use 127.0.0.1 or localhost, or list the name in http_config.allowed_hosts",
-            ),
-        }
+        })
+    }
+
+    /// The response to such a request.
+    #[cold]
+    pub(crate) fn error(self, parts: &Parts, rules: &HttpRules) -> HttpError {
+        HttpError::new(
+            StatusCode::FORBIDDEN,
+            self.refusal(parts, rules).unwrap_or_default(),
+        )
     }
 }
 
-impl From<Provenance> for HttpError {
-    fn from(refused: Provenance) -> Self {
-        Self::new(StatusCode::FORBIDDEN, refused.refusal().unwrap_or_default())
-    }
+fn shown(value: &[u8]) -> String {
+    format!(
+        "\"{}\"",
+        value[..value.len().min(SHOWN_BYTES_MAX)].escape_ascii()
+    )
 }
 
 /// Whether a `Host` is an IP address. A browser never looks up a name that is all digits and dots.
@@ -106,34 +154,91 @@ fn is_address(host: &[u8]) -> bool {
 }
 
 /// The name in `NAME` or `NAME:PORT`, as the rules spell names.
-fn name_in(authority: &str) -> String {
+fn name_in(authority: &[u8]) -> String {
+    let authority = String::from_utf8_lossy(authority);
     let name = authority.split(':').next().unwrap_or_default();
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-fn is_foreign(host: &HeaderValue, rules: &HttpRules) -> bool {
-    if !host.as_bytes().contains(&b'.') {
-        return false;
-    }
-    let name = name_in(&String::from_utf8_lossy(host.as_bytes()));
-    name != "localhost"
-        && name != DOCKER_HOST
-        && !PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
-        && !rules.own_names.contains(&name)
-        && !rules.allowed_hosts.contains(&name)
+/// `NAME` or `NAME:PORT` of an `Origin`; `None` for `null`.
+fn authority_of(origin: &HeaderValue) -> Option<&[u8]> {
+    let (_, authority) = origin.to_str().ok()?.split_once("://")?;
+    Some(authority.as_bytes())
+}
+
+fn is_within(name: &str, domain: &str) -> bool {
+    let rest = name.strip_suffix(domain);
+    rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
+
+/// Whether the owner of a web page may control the name in `authority`.
+#[inline]
+fn is_foreign(authority: &[u8], rules: &HttpRules) -> bool {
+    !is_address(authority) && authority.contains(&b'.') && !is_known(&name_in(authority), rules)
+}
+
+fn is_known(name: &str, rules: &HttpRules) -> bool {
+    let own_domains = rules.own_domains.iter().map(String::as_str);
+    let mut domains = PRIVATE_DOMAINS.into_iter().chain(own_domains);
+    domains.any(|domain| is_within(name, domain))
+        || rules.own_names.contains(name)
+        || rules.allowed_hosts.contains(name)
 }
 
 fn is_loopback_listener(address: SocketAddr, rules: &HttpRules) -> bool {
     address.ip().to_canonical().is_loopback() && !rules.wildcard_ports.contains(&address.port())
 }
 
-/// Whether `origin` is the agent's, or that of a proxy which has replaced the `Host`.
-fn is_own_origin(origin: &HeaderValue, host: Option<&HeaderValue>, rules: &HttpRules) -> bool {
-    let Some((_, authority)) = origin.to_str().unwrap_or_default().split_once("://") else {
-        return false;
+/// Whether a request with a foreign `host` may be that of a page on another network, which has loaded in plain HTTP.
+fn may_be_rebound(host: &HeaderValue, headers: &HeaderMap) -> bool {
+    let is_plain = |name| bytes_of(headers, name).starts_with(b"http:");
+    // Under such a name a browser sends this header only to HTTPS, so a proxy has shown the name's certificate.
+    let is_certified =
+        headers.contains_key("sec-fetch-site") && !is_plain("origin") && !is_plain("referer");
+    is_from_browser(headers)
+        && !is_certified
+        && !is_within(&name_in(host.as_bytes()), MULTICAST_DOMAIN)
+}
+
+/// A page's write always has `Origin`. For a read, a page can change `User-Agent` and `Accept-Language`, but cannot remove
+/// the latter, and has no say in `Accept-Encoding` or in a header that begins with `Sec-`.
+fn is_from_browser(headers: &HeaderMap) -> bool {
+    let has = |name, word: &str| {
+        let mut parts = bytes_of(headers, name).windows(word.len());
+        parts.any(|part| part == word.as_bytes())
     };
-    host.is_some_and(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
-        || rules.allowed_hosts.contains(&name_in(authority))
+    if headers.contains_key(header::ORIGIN) {
+        return true;
+    }
+    let Some(language) = headers.get(header::ACCEPT_LANGUAGE) else {
+        let is_imitation = has("user-agent", "PowerShell") || has("user-agent", "compatible");
+        return has("user-agent", "Mozilla/5.0") && !is_imitation;
+    };
+    // The `fetch` of Node and of Deno asks for any language.
+    let is_node = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
+    let is_deno = has("accept-encoding", "br") && !has("accept-encoding", "deflate");
+    language != "*" || !is_node && !is_deno
+}
+
+/// A header's value; empty if it is missing.
+fn bytes_of<'h>(headers: &'h HeaderMap, name: &str) -> &'h [u8] {
+    headers.get(name).map_or(b"", HeaderValue::as_bytes)
+}
+
+/// Whether `origin` is the agent's, or that of a listed proxy which has replaced the `Host`.
+fn is_own_origin(origin: &HeaderValue, host: Option<&HeaderValue>, rules: &HttpRules) -> bool {
+    authority_of(origin).is_some_and(|authority| {
+        host.is_some_and(|host| host.as_bytes().eq_ignore_ascii_case(authority))
+            || rules.allowed_hosts.contains(&name_in(authority))
+    })
+}
+
+/// The `Host` that the dashboard's browser has sent, which a proxy may have changed.
+#[cold]
+fn origin_behind_proxy(headers: &HeaderMap) -> Option<&[u8]> {
+    let is_own_request =
+        headers.contains_key(DASHBOARD_HEADER) && !headers.contains_key("sec-fetch-site");
+    authority_of(headers.get(header::ORIGIN).filter(|_| is_own_request)?)
 }
 
 fn allows_origin(rules: &HttpRules, origin: Option<&HeaderValue>) -> bool {
@@ -159,7 +264,7 @@ fn allows_put(rules: &HttpRules) -> bool {
 }
 
 /// Whether the request may follow a link to the dashboard, whose files hold no data.
-fn opens_dashboard(parts: &Parts, rules: &HttpRules) -> bool {
+pub(crate) fn opens_dashboard(parts: &Parts, rules: &HttpRules) -> bool {
     let path = parts.uri.path().strip_prefix('/').unwrap_or("*");
     let rest = path.strip_prefix(rules.ui_path());
     parts.method.is_safe()
@@ -190,6 +295,7 @@ mod tests {
         HttpRules {
             allowed_hosts: ["proxy.example".into()].into(),
             own_names: ["me.example".into()].into(),
+            own_domains: vec!["corp.example".into()],
             wildcard_ports: vec![80],
             ..HttpRules::default()
         }
@@ -260,12 +366,13 @@ mod tests {
     fn a_loopback_listener_knows_its_names() {
         let judge = |host: &str, at| judge(&format!("GET /v1/kv/a|Host: {host}"), &rules(), at);
         let own = "127.0.0.1:1 [::ffff:1.2.3.4]:1 curia:8500 localhost. a.b.localhost:1 host.docker.internal:8500 \
-                   server.dc1.consul ME.example.:1 proxy.example";
+                   server.dc1.consul ME.example.:1 proxy.example s1.node.Corp.example host.containers.internal \
+                   host.lima.internal host.minikube.internal:1 host.crc.testing a.b.svc a.b.svc.cluster.local";
         for host in own.split(' ') {
             assert_eq!(judge(host, "127.0.0.1:8500"), Allowed, "{host}");
         }
         let foreign = "a.example a.example.:1 127.0.0.1.a.example localhost.a.example a.notlocalhost a.me.example \
-                       me.example.org";
+                       me.example.org notcorp.example internal.example a.local";
         for host in foreign.split(' ') {
             for at in ["127.0.0.2:8500", "[::1]:8500"] {
                 assert_eq!(judge(host, at), ForeignHost, "{host} at {at}");
@@ -274,6 +381,100 @@ mod tests {
                 assert_eq!(judge(host, at), Allowed, "{host} at {at}");
             }
         }
+    }
+
+    #[test]
+    fn every_plain_listener_refuses_a_foreign_name_from_a_browser() {
+        let language = "Accept-Language: en";
+        for (headers, expected) in [
+            ("Origin: http://a.example:1", ForeignHost),
+            (
+                "Origin: http://a.example:1|Sec-Fetch-Site: same-origin",
+                ForeignHost,
+            ),
+            (
+                "Referer: http://a.example:1/|Sec-Fetch-Site: same-origin|Accept-Language: en",
+                ForeignHost,
+            ),
+            ("User-Agent: Mozilla/5.0 (X11; Linux x86_64)", ForeignHost),
+            // A page that poses as a program.
+            ("User-Agent: PowerShell|Accept-Language: ", ForeignHost),
+            (
+                "User-Agent: node|Accept-Language: *|Accept-Encoding: gzip, deflate",
+                ForeignHost,
+            ),
+            (
+                "User-Agent: Deno/2|Accept-Language: *|Accept-Encoding: identity",
+                ForeignHost,
+            ),
+            (
+                "User-Agent: Go-http-client/1.1|Referer: http://a.example:1/v1//kv/a",
+                Allowed,
+            ),
+            (
+                "User-Agent: python-requests/2|Accept-Encoding: gzip, deflate",
+                Allowed,
+            ),
+            (
+                "User-Agent: Mozilla/5.0 (Windows NT) WindowsPowerShell/5.1",
+                Allowed,
+            ),
+            (
+                "Accept-Language: *|Sec-Fetch-Mode: cors|Accept-Encoding: gzip, deflate",
+                Allowed,
+            ),
+            (
+                "User-Agent: Deno/2|Accept-Language: *|Accept-Encoding: gzip,br",
+                Allowed,
+            ),
+            // A proxy has ended HTTPS.
+            ("Sec-Fetch-Site: same-origin|Accept-Language: en", Allowed),
+            (
+                "Sec-Fetch-Site: same-origin|Origin: https://a.example:1",
+                Allowed,
+            ),
+        ] {
+            let head = format!("GET /v1/kv/a|Host: a.example:1|{headers}");
+            for at in ["10.0.0.1:8500", "127.0.0.1:80"] {
+                assert_eq!(judge(&head, &rules(), at), expected, "{head} at {at}");
+            }
+            assert_eq!(judge(&head, &rules(), "TLS"), Allowed, "{head}");
+        }
+        for host in ["10.0.0.1:1", "me.example", "proxy.example", "a.local"] {
+            let head = format!("GET /v1/kv/a|Host: {host}|{language}");
+            assert_eq!(judge(&head, &rules(), "10.0.0.1:1"), Allowed, "{head}");
+        }
+    }
+
+    #[test]
+    fn behind_a_proxy_the_dashboards_origin_counts_as_its_host() {
+        for (headers, expected) in [
+            ("Origin: http://10.0.0.9:8080", Allowed),
+            ("Origin: http://[::2]", Allowed),
+            ("Origin: http://me.example:8080", Allowed),
+            ("Origin: http://a.example", ForeignHost),
+            ("Origin: null", CrossSite),
+            (
+                "Origin: http://10.0.0.9|Sec-Fetch-Site: same-site",
+                CrossSite,
+            ),
+        ] {
+            let head = format!("PUT /v1/kv/a|Host: 127.0.0.1:8500|X-Curia-Dashboard: 1|{headers}");
+            for at in ["127.0.0.1:8500", "10.0.0.1:8500", "TLS"] {
+                assert_eq!(judge(&head, &rules(), at), expected, "{head} at {at}");
+            }
+        }
+        let question = "OPTIONS /v1/kv/a|Host: h|Origin: http://10.0.0.9|Access-Control-Request-Headers: x-curia-dashboard";
+        assert_eq!(judge(question, &rules(), "10.0.0.1:8500"), CrossSite);
+    }
+
+    #[test]
+    fn a_refusal_shows_shown_bytes_max_of_a_header() {
+        let longest = "a".repeat(SHOWN_BYTES_MAX);
+        assert_eq!(
+            shown(format!("{longest}b").as_bytes()),
+            format!("{longest:?}")
+        );
     }
 
     proptest! {

@@ -98,6 +98,7 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
     let depths = super::depths::depths(&layer, &config, &mut out);
     config.shard_depths = out.or(depths, Depths::NONE);
     config.http_rules.wildcard_ports = wildcard_ports(&config);
+    config.http_rules.own_domains = config.dns.domains.clone();
     check_scripts(&config, &mut out);
     out.or(super::options::check_default_policy(&layer, &config), ());
     super::tokens::examine(&layer, config.acl.enabled, &mut out);

@@ -192,13 +192,13 @@ impl Client {
         let admitted = {
             let rules = self.proxy.rules.borrow();
             // A standby cannot validate a token, so none excuses a foreign `Host`.
-            match Provenance::of(&parts, &rules, || self.own).refusal() {
+            match Provenance::of(&parts, &rules, || self.own).refusal(&parts, &rules) {
                 Some(why) => Err(why),
-                None => admit(&rules, &parts.method, parts.uri.path(), ip),
+                None => admit(&rules, &parts.method, parts.uri.path(), ip).map_err(String::from),
             }
         };
         let mut response = match admitted {
-            Err(why) => refusal(StatusCode::FORBIDDEN, why.into()),
+            Err(why) => refusal(StatusCode::FORBIDDEN, why),
             // It would wait for the end of its own hold.
             Ok(()) if parameter(&parts.uri, "curia-migrate").is_some() => refusal(
                 StatusCode::MISDIRECTED_REQUEST,
