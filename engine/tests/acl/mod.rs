@@ -2,6 +2,7 @@
 
 mod access_states;
 mod audit;
+mod audit_coverage;
 mod audit_outcomes;
 mod current_consul;
 mod endpoints;

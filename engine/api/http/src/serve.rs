@@ -199,17 +199,8 @@ impl<G: Gateway> HttpService<G> {
         );
     }
 
-    /// Begins the audit entry of a request. `describe` is called only if such requests are audited.
-    pub fn audit(
-        &self,
-        is_write: bool,
-        describe: impl FnOnce(BeginAudit<'_>) -> Audited,
-    ) -> Option<Audited> {
-        self.0.audit(is_write, describe)
-    }
-
-    /// Begins the audit entry of a command that an internal route of a link has received. It is recorded as the
-    /// equivalent HTTP request.
+    /// Begins the audit entry of a command, or of a read of secrets, that an internal route of a link has received. It is
+    /// recorded as the equivalent HTTP request.
     pub fn audit_command(
         &self,
         method: &Method,
@@ -217,9 +208,9 @@ impl<G: Gateway> HttpService<G> {
         token: &str,
         peer: Option<SocketAddr>,
     ) -> Option<Audited> {
-        self.audit(!method.is_safe(), |begin| {
-            audit::of_command(method, path, token, peer, begin)
-        })
+        let describe = |begin: BeginAudit<'_>| audit::of_command(method, path, token, peer, begin);
+        let audited = self.0.audit(!method.is_safe(), || true, describe);
+        audited.inspect(Audited::admit)
     }
 
     /// Lets hyper parse all requests, and links carry only HTTP, for tests that compare that with the faster ways.

@@ -263,6 +263,17 @@ impl Authorizer {
         grants.by_prefix(b"").is_none() && self.otherwise(resource)
     }
 
+    /// The most that any rule grants, whatever the default policy and other rules decide.
+    pub fn greatest_grant(&self) -> Access {
+        let all = self.layers.iter().flat_map(|layer| &*layer.0);
+        let granted = all.flat_map(|grants| {
+            let exact = grants.exact.iter().map(|(_, access)| *access);
+            let prefixes = grants.prefixes.iter().map(|grant| grant.access);
+            exact.chain(prefixes).chain(grants.whole)
+        });
+        granted.max().unwrap_or(Access::Deny)
+    }
+
     fn of(&self, resource: Resource) -> Merged<'_> {
         Merged(&self.layers, resource)
     }

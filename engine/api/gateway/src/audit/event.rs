@@ -38,6 +38,8 @@ pub enum Protocol {
     Http,
     /// The native protocol.
     Native,
+    /// Neither: the event counts requests that were omitted.
+    Summary,
 }
 
 /// What is recorded of a request. The caller has hidden all secrets other than the request's token.
@@ -51,6 +53,8 @@ pub struct AuditedRequest<'r> {
     pub operation: &'r str,
     /// Whether it renews a session.
     pub is_renewal: bool,
+    /// Whether it can change something although no ACL rule allows that, as a login does.
+    pub needs_no_rule: bool,
     /// What it concerns.
     pub endpoint: &'r str,
     /// The address of its sender.
@@ -153,6 +157,7 @@ impl Event<'_> {
         match self.protocol {
             Protocol::Http => out.extend_from_slice(b"HTTPEvent"),
             Protocol::Native => out.extend_from_slice(b"NativeEvent"),
+            Protocol::Summary => out.extend_from_slice(b"SummaryEvent"),
         }
         out.extend_from_slice(br#"","timestamp":""#);
         out.extend_from_slice(self.time);

@@ -6,6 +6,7 @@
 use std::{cell::RefCell, pin::Pin, rc::Rc, sync::Arc};
 
 use ahash::RandomState;
+use curia_acl::{ANONYMOUS_SECRET, Access};
 use curia_budget::{Budget, Kind, Lru};
 use curia_query::{AclQuery, acl::View};
 use serde::Deserialize;
@@ -14,7 +15,7 @@ use wire::{FailureKind, ReadMode, Uuid};
 use super::text::{TEXT_BYTES_MAX, string};
 use crate::{
     Cluster,
-    auth::{AclResolver, ask, is_same_secret, unix_time_ns},
+    auth::{AclResolver, Principal, ask, is_same_secret, unix_time_ns},
 };
 
 /// Most identities that an executor caches. Those of deleted tokens would otherwise fill the budget.
@@ -27,6 +28,8 @@ pub(super) struct Identity {
     pub(super) secret: Box<str>,
     /// The field `auth`.
     pub(super) json: Arc<[u8]>,
+    /// The most that its rules grant. It is known at least for the tokens of requests that bring none.
+    pub(super) grant: Option<Access>,
     validity: Validity,
 }
 
@@ -49,7 +52,7 @@ struct Token {
 }
 
 impl Identity {
-    fn new(secret: &str, token: &Token, validity: Validity) -> Rc<Self> {
+    fn new(secret: &str, token: &Token, grant: Option<Access>, validity: Validity) -> Rc<Self> {
         let mut json = br#"{"accessor_id":"#.to_vec();
         string(&mut json, &token.accessor, secret, TEXT_BYTES_MAX);
         for (start, value) in [
@@ -65,16 +68,19 @@ impl Identity {
         Rc::new(Self {
             secret: secret.into(),
             json: json.into(),
+            grant,
             validity,
         })
     }
 
-    fn of_accessor(secret: &str, accessor: &str, stamp: u64) -> Rc<Self> {
+    fn of_principal(secret: &str, principal: &Principal, stamp: u64) -> Rc<Self> {
+        let accessor = principal.accessor();
         let token = Token {
             accessor: accessor.to_owned(),
             ..Token::default()
         };
-        Self::new(secret, &token, Validity::Resolved(stamp, accessor.into()))
+        let validity = Validity::Resolved(stamp, accessor.into());
+        Self::new(secret, &token, Some(principal.greatest_grant()), validity)
     }
 
     fn heap_bytes(&self) -> usize {
@@ -107,6 +113,9 @@ pub(super) trait Identities {
 
     /// The identity of a token, if that needs no lookup.
     fn known(&self, secret: &str) -> Option<Rc<Identity>>;
+
+    /// Whether a token is valid, if the resolver knows that without a lookup.
+    fn is_valid(&self, secret: &str) -> Option<bool>;
 
     /// The identity that the resolver last saw for a token, even if that is revoked.
     fn last_seen(&self, secret: &str) -> Option<Rc<Identity>>;
@@ -143,12 +152,12 @@ impl<G: Cluster> Cache<G> {
     async fn read(&self, secret: &str) -> Option<Rc<Identity>> {
         let (resolver, gateway) = (&self.resolver, &self.gateway);
         let stamp = gateway.token_stamp(secret);
-        let resolved = |accessor: &str| Identity::of_accessor(secret, accessor, stamp);
+        let resolved = |principal: &Principal| Identity::of_principal(secret, principal, stamp);
         // The recovery token is not stored, and must not leave this agent.
         if let Some(Ok(principal)) = resolver.known(gateway, secret)
             && Uuid::parse(principal.accessor()).is_none()
         {
-            return Some(self.insert(resolved(principal.accessor())));
+            return Some(self.insert(resolved(&principal)));
         }
         let query = AclQuery::TokenSelf {
             secret: secret.to_owned(),
@@ -159,14 +168,23 @@ impl<G: Cluster> Cache<G> {
         };
         match ask::<_, Option<Token>>(gateway, ReadMode::Stale, &query.into()).await {
             Ok(Some(token)) => {
-                Some(self.insert(Identity::new(secret, &token, Validity::Stamp(stamp))))
+                let mut grant = None;
+                if secret == ANONYMOUS_SECRET || secret == resolver.token_of(None) {
+                    grant = Some(
+                        resolver
+                            .bearer_of(gateway, secret)
+                            .await
+                            .ok()?
+                            .greatest_grant(),
+                    );
+                }
+                Some(self.insert(Identity::new(secret, &token, grant, Validity::Stamp(stamp))))
             }
             Err(why) if why.kind != FailureKind::Forbidden => None,
             // The leader or the primary datacenter may have it.
             Ok(None) | Err(_) => {
                 let principal = resolver.bearer_of(gateway, secret).await.ok()?;
-                let accessor = Some(principal.accessor()).filter(|it| !it.is_empty())?;
-                Some(self.insert(resolved(accessor)))
+                (!principal.accessor().is_empty()).then(|| self.insert(resolved(&principal)))
             }
         }
     }
@@ -195,10 +213,17 @@ impl<G: Cluster> Identities for Cache<G> {
         (holds && is_same_secret(&identity.secret, secret)).then(|| Rc::clone(identity))
     }
 
+    fn is_valid(&self, secret: &str) -> Option<bool> {
+        match self.resolver.known(&self.gateway, secret) {
+            Some(principal) => Some(principal.is_ok()),
+            None => self.resolver.is_unknown(secret).then_some(false),
+        }
+    }
+
     fn last_seen(&self, secret: &str) -> Option<Rc<Identity>> {
         let known = self.resolver.known(&self.gateway, secret);
         let principal = (known.and_then(Result::ok)).or_else(|| self.resolver.last_seen(secret))?;
-        Some(Identity::of_accessor(secret, principal.accessor(), 0))
+        Some(Identity::of_principal(secret, &principal, 0))
     }
 
     fn look_up<'a>(
@@ -222,7 +247,7 @@ mod tests {
     /// A cache that was given one identity more than [`IDENTITIES_MAX`], while the first stayed in use.
     fn filled(budget: &Budget) -> Lru<u64, Rc<Identity>> {
         let mut by_hash = Lru::new(budget, Kind::Tokens);
-        let identity = Identity::of_accessor("secret", "accessor", 0);
+        let identity = Identity::of_principal("secret", &Principal::ANYONE, 0);
         for hash in 0..=IDENTITIES_MAX as u64 {
             keep(&mut by_hash, hash, &identity);
             assert!(by_hash.get(&0).is_some());

@@ -7,6 +7,7 @@
 //! response     the status, and the outcome and index of a write
 //! event        the lines
 //! held         the start events that the end of their request may replace
+//! strangers    the share of callers without a valid token
 //! sink         the queues, and the thread that writes the file
 //! ```
 //!
@@ -23,6 +24,7 @@ mod identities;
 mod objects;
 mod response;
 mod sink;
+mod strangers;
 mod text;
 
 use std::{
@@ -32,15 +34,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_acl::ANONYMOUS_SECRET;
+use curia_acl::{ANONYMOUS_SECRET, Access};
 use curia_io::random::random_u64;
 use curia_runtime::{
     clock::unix_time,
     log_throttle::{LogThrottle, left_out},
     pacing::{self, Work},
 };
+use curia_state::AclMode;
 pub use event::{AuditedRequest, Protocol};
-use event::{Calendar, Event, id_of, request_json};
+use event::{Calendar, Event, FRAME_BYTES, id_of, request_json};
 use held::{Start, Ticket};
 use identities::{Cache, Identities, Identity};
 pub use objects::Object;
@@ -105,13 +108,13 @@ impl Auditor {
         })
     }
 
-    /// Whether requests of this kind are recorded.
+    /// Whether all requests of this kind are recorded.
     #[inline]
     pub fn covers(&self, is_write: bool) -> bool {
         self.log.covers(is_write)
     }
 
-    /// Records the start of a request.
+    /// Begins the record of a request. Its start is recorded once it is [admitted](Audited::admit), or else with its end.
     pub fn begin(self: &Rc<Self>, request: &AuditedRequest<'_>, is_write: bool) -> Audited {
         let [upper, lower] = self.next_id.get();
         let mut entry = Entry {
@@ -125,6 +128,9 @@ impl Auditor {
             is_start_recorded: Cell::new(false),
             held_start: Cell::new(None),
             is_withheld: request.is_renewal && self.log.omits_renewals(),
+            is_tokenless: true,
+            needs_no_rule: request.needs_no_rule,
+            defers_start: false,
             objects: Cell::default(),
             effect: Cell::new(if is_write {
                 Effect::Write
@@ -135,6 +141,9 @@ impl Auditor {
         };
         let mut is_worth_lookup = false;
         if let Some(identities) = self.identities() {
+            entry.is_tokenless = request.token.is_none_or(|token| token == ANONYMOUS_SECRET);
+            entry.defers_start =
+                entry.is_tokenless && identities.resolver().mode() == AclMode::Deny;
             let secret = identities.resolver().token_of(request.token);
             match identities.known(&secret) {
                 Some(identity) => entry.identity = identity.into(),
@@ -146,9 +155,7 @@ impl Auditor {
         }
         entry.describe(request);
         let entry = Rc::new(entry);
-        if entry.uncached.is_none() {
-            entry.record_start();
-        } else if is_worth_lookup && self.lookups.get() < LOOKUPS_MAX {
+        if is_worth_lookup && self.lookups.get() < LOOKUPS_MAX {
             self.lookups.update(|count| count + 1);
             let entry = Rc::clone(&entry);
             pacing::spawn(Work::OtherRequest, async move {
@@ -185,11 +192,12 @@ impl Auditor {
     }
 
     /// The gauges of the whole process; `None` until the log is first enabled.
-    pub fn metrics(&self) -> Option<[(&'static str, f64); 2]> {
+    pub fn metrics(&self) -> Option<[(&'static str, f64); 3]> {
         let [written, dropped] = self.log.totals();
         self.log.has_started().then_some([
             ("curia.audit.written", written as f64),
             ("curia.audit.dropped", dropped as f64),
+            ("curia.audit.omitted", self.log.omitted() as f64),
         ])
     }
 }
@@ -198,6 +206,14 @@ impl Auditor {
 pub struct Audited(Rc<Entry>);
 
 impl Audited {
+    /// Records the start of a request that the agent's own rules have not refused.
+    #[inline]
+    pub fn admit(&self) {
+        if self.0.uncached.is_none() && !self.0.defers_start {
+            self.0.record_start();
+        }
+    }
+
     /// Replaces the description of the request, in the events that are still to be recorded.
     pub fn restate(&mut self, request: &AuditedRequest<'_>) {
         self.0.describe(request);
@@ -254,6 +270,11 @@ struct Entry {
     held_start: Cell<Option<Ticket>>,
     /// Both events wait for the end, and are recorded only if the request has not succeeded.
     is_withheld: bool,
+    /// It has brought no token, or ACLs are off.
+    is_tokenless: bool,
+    needs_no_rule: bool,
+    /// Its start waits for its end, which shows whether the request [is limited](Self::is_limited).
+    defers_start: bool,
     objects: Cell<Vec<Object>>,
     effect: Cell<Effect>,
     /// The time and status of the response.
@@ -290,7 +311,9 @@ impl Entry {
             && let Some(identity) = identities.look_up(secret).await
         {
             self.identity.get_or_init(|| identity);
-            self.record_start();
+            if !self.defers_start && self.end.get().is_none() {
+                self.record_start();
+            }
         }
     }
 
@@ -325,6 +348,55 @@ impl Entry {
         identity.map_or(&self.auditor.no_identity, |identity| &identity.json)
     }
 
+    /// Whether anybody could have caused these events, so that they get only the allowance of [`strangers`].
+    fn is_limited(&self, status: u16, effect: Effect) -> bool {
+        let is_applied = response::is_applied(status, effect);
+        if is_applied && (!self.is_tokenless || self.needs_no_rule) {
+            return false;
+        }
+        let is_refused = !is_applied && response::is_refusal(status);
+        let Some(identities) = self.auditor.identities() else {
+            return is_refused;
+        };
+        if !self.is_tokenless {
+            return match &self.uncached {
+                Some(secret) if self.identity.get().is_none() => {
+                    !identities.is_valid(secret).unwrap_or(status == 200)
+                }
+                // The identity of an expired token stays until that is deleted.
+                _ => is_refused && identities.is_valid(self.secret()) == Some(false),
+            };
+        }
+        if is_refused || identities.resolver().mode() != AclMode::Deny {
+            return is_refused;
+        }
+        // The status tells too little: anybody may destroy a session that does not exist, or cause a 500.
+        let last_seen = || identities.last_seen(self.uncached.as_ref()?);
+        let identity = self.identity.get().cloned().or_else(last_seen);
+        match identity.and_then(|identity| identity.grant) {
+            Some(Access::Write) => false,
+            Some(Access::Deny) => true,
+            Some(_) => effect != Effect::Read || !self.auditor.covers(false),
+            None => !is_applied,
+        }
+    }
+
+    /// Takes the length of the missing events from the allowance of [`strangers`], or else counts the request.
+    #[cold]
+    fn fits_allowance(&self, status: u16, objects_bytes: usize) -> bool {
+        let Auditor { log, executor, .. } = &*self.auditor;
+        let request = &self.request.borrow().json;
+        let is_start_missing = !self.is_start_recorded.get() && !log.omits_starts();
+        let events = 1 + usize::from(is_start_missing);
+        let bytes = events * (FRAME_BYTES + self.auth().len() + request.len()) + objects_bytes;
+        let fits = log.admits_stranger(*executor, bytes);
+        if !fits {
+            let address = strangers::address_in(request);
+            log.omit(*executor, self.held_start.get(), status, address);
+        }
+        fits
+    }
+
     /// Decides what stands for a token that no lookup has found.
     fn settle_token(&mut self, status: u16) {
         let (None, Some(secret), Some(identities)) = (
@@ -356,10 +428,14 @@ impl Drop for Entry {
         if std::mem::take(&mut self.is_withheld) && status == 200 && has_effect {
             return;
         }
+        let is_limited = self.is_limited(status, effect);
         self.settle_token(status);
-        self.record_start();
         let objects = self.objects.take();
         let objects = objects::json(&objects, self.secret(), status, has_effect);
+        if is_limited && !self.fits_allowance(status, objects.len()) {
+            return;
+        }
+        self.record_start();
         let request = self.request.borrow();
         let end = Event {
             id: id_of(self.id).wrapping_add(1),

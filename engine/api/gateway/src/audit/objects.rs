@@ -1,4 +1,4 @@
-//! Names the objects that only a request's body shows: those of a transaction, and of an ACL write.
+//! Names the objects that only a request's body shows: those of a transaction, and of a command on records.
 //!
 //! An object has names and ids, and never a value, a rule or a secret. What is given as the accessor of a token may be its
 //! secret by mistake, so it is shown only after the write has taken effect.
@@ -6,7 +6,14 @@
 use std::slice;
 
 use curia_fsm::{
-    catalog::CatalogVerb, login::LoginCommand, records::RecordOp, txn_catalog::MixedOp,
+    catalog::{CatalogVerb, DeregisterRequest, RegisterRequest},
+    config::ConfigVerb,
+    login::LoginCommand,
+    queries::{QueryRequest, QueryVerb},
+    records::RecordOp,
+    restore::RestoreStep,
+    sessions::{SessionRequest, SessionVerb},
+    txn_catalog::MixedOp,
 };
 use wire::{KvVerb, TxnVerb, limits::TXN_OPS_MAX};
 
@@ -106,7 +113,7 @@ impl Object {
         Self::new(kind, operation, &[("node", node), ("id", id)])
     }
 
-    /// The objects of a transaction or an ACL write; none for another command.
+    /// The objects of a command; none if its kind says all.
     pub fn of_record(op: &RecordOp) -> Vec<Self> {
         let tokens = |tokens: &[curia_state::records::AclToken]| {
             let token = |id: &String| Self::written("token", id, "");
@@ -127,8 +134,87 @@ impl Object {
                 .map(|role| Self::written("role", &role.id, &role.name))
                 .collect(),
             RecordOp::AclRoleDelete(it) => deleted("role", &it.ids),
-            _ => Vec::new(),
+            RecordOp::Register(request) => Self::of_registration(request),
+            RecordOp::Deregister(request) => vec![Self::of_deregistration(request)],
+            RecordOp::Coordinates(request) => (request.updates.iter())
+                .map(|update| Self::new("coordinate", SET, &[("node", &update.node)]))
+                .collect(),
+            RecordOp::Session(request) => vec![Self::of_session(request)],
+            RecordOp::Renewals(renewals) => (renewals.ids.iter())
+                .map(|id| Self::new("session", "renew", &[("id", id)]))
+                .collect(),
+            RecordOp::ConfigEntry(request) => {
+                let operation = match request.op {
+                    ConfigVerb::Upsert => SET,
+                    ConfigVerb::UpsertCas => "cas",
+                    ConfigVerb::Delete => DELETE,
+                    ConfigVerb::DeleteCas => "delete-cas",
+                };
+                let entry = &request.entry;
+                let names = [("entry_kind", &*entry.kind), ("name", &entry.name)];
+                vec![Self::new("config-entry", operation, &names)]
+            }
+            RecordOp::PreparedQuery(request) => vec![Self::of_query(request)],
+            RecordOp::Restore(step) => {
+                let (operation, id) = match step {
+                    RestoreStep::Begin { id } => ("begin", id),
+                    RestoreStep::Stage { id, .. } => ("stage", id),
+                    RestoreStep::Commit { id, .. } => ("commit", id),
+                    RestoreStep::Abort { id } => ("abort", id),
+                };
+                vec![Self::new("restore", operation, &[("id", id)])]
+            }
+            RecordOp::Autopilot(_) | RecordOp::Tombstone(_) | RecordOp::LeaseClock(_) => Vec::new(),
         }
+    }
+
+    fn of_registration(request: &RegisterRequest) -> Vec<Self> {
+        let set = |kind, id: &str| Self::new(kind, SET, &[("node", &request.node), ("id", id)]);
+        let mut objects = vec![set("node", &request.id)];
+        objects.extend(
+            request
+                .service
+                .iter()
+                .map(|service| set("service", &service.id)),
+        );
+        let checks = request.check.iter().chain(&request.checks);
+        objects.extend(checks.map(|check| set("check", &check.check_id)));
+        objects
+    }
+
+    fn of_deregistration(request: &DeregisterRequest) -> Self {
+        let (kind, id) = match (&*request.service_id, &*request.check_id) {
+            ("", "") => ("node", ""),
+            ("", check) => ("check", check),
+            (service, _) => ("service", service),
+        };
+        Self::new(kind, DELETE, &[("node", &request.node), ("id", id)])
+    }
+
+    fn of_session(request: &SessionRequest) -> Self {
+        let operation = match request.op {
+            SessionVerb::Create => "create",
+            SessionVerb::Destroy => "destroy",
+            SessionVerb::Renew => "renew",
+        };
+        let session = &request.session;
+        Self::new(
+            "session",
+            operation,
+            &[("id", &session.id), ("node", &session.node)],
+        )
+    }
+
+    fn of_query(request: &QueryRequest) -> Self {
+        let operation = match request.op {
+            QueryVerb::Create => "create",
+            QueryVerb::Update => "update",
+            QueryVerb::Delete => DELETE,
+        };
+        // The whole id permits the query's execution.
+        let mut object = Self::new("query", operation, &[("name", &request.query.name)]);
+        object.names.push(("id", abbreviated(&request.query.id)));
+        object
     }
 
     /// The auth method or binding rule of a write, or the token that a login creates.

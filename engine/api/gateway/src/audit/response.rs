@@ -27,6 +27,20 @@ impl Effect {
     }
 }
 
+/// Whether a request is a write that is known to have been applied.
+#[inline]
+pub(super) fn is_applied(status: u16, effect: Effect) -> bool {
+    matches!(
+        (effect, status),
+        (Effect::Applied(_), _) | (Effect::Write, 200..300)
+    )
+}
+
+/// Whether a status refuses the request itself, unlike one for a missing object or a failed transaction.
+pub(super) fn is_refusal(status: u16) -> bool {
+    matches!(status, 400..STATUS_ABANDONED) && !matches!(status, 404 | 409)
+}
+
 /// Appends the field's object.
 pub(super) fn append(out: &mut Vec<u8>, status: u16, effect: Effect) {
     let (outcome, index) = match (effect, status) {

@@ -1,7 +1,8 @@
 //! Writes audit events to their file, on a thread of its own.
 //!
 //! Each executor appends to its own queue, whose lock it shares only with that thread, and never during I/O. An event
-//! that finds the queue full, or that the file refuses, is dropped and counted.
+//! that finds the queue full, or that the file refuses, is dropped and counted. [Strangers](super::strangers) may fill only
+//! half of a queue.
 //!
 //! The thread starts when the log is first enabled, and stays, because requests that have begun still record their ends.
 
@@ -19,11 +20,16 @@ use std::{
 
 use curia_budget::{Budget, Charge, Kind};
 use curia_config::{audit::AuditOptions, log_file::LogFile};
-use curia_runtime::{clock::boottime_ns, log_throttle::LogThrottle};
+use curia_io::random::random_u64;
+use curia_runtime::{
+    clock::{boottime_ns, unix_time},
+    log_throttle::LogThrottle,
+};
 
 use super::{
-    event::Calendar,
+    event::{Calendar, id_of},
     held::{Held, Start, Ticket},
+    strangers::Strangers,
 };
 
 /// Bytes of one executor's events beyond which further ones are dropped until the thread takes them.
@@ -63,6 +69,7 @@ struct Shared {
     new_options: Mutex<Option<AuditOptions>>,
     /// By executor.
     queues: Vec<Mutex<Queue>>,
+    strangers: Mutex<Strangers>,
     /// Events that the thread has taken from a queue, and not counted yet.
     taken: AtomicU64,
     written: AtomicU64,
@@ -82,6 +89,11 @@ impl Queue {
     /// If so, the thread may be asleep.
     fn is_empty(&self) -> bool {
         self.batch.events == 0 && self.held.is_empty()
+    }
+
+    /// About the length of its lines.
+    fn bytes(&self) -> usize {
+        self.batch.lines.len() + self.held.bytes()
     }
 
     fn events(&self) -> u64 {
@@ -131,6 +143,10 @@ impl Batch {
     }
 }
 
+fn since_boot() -> Duration {
+    Duration::from_nanos(boottime_ns())
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -157,6 +173,7 @@ impl AuditLog {
     pub fn configure(&self, options: Option<&AuditOptions>) -> io::Result<()> {
         if let Some(options) = options {
             self.write_to(options.clone())?;
+            lock(&self.shared.strangers).fit_to(options.file.bytes_max);
         }
         let omits_renewals = options.is_some_and(|it| it.omit_renewals);
         self.shared
@@ -252,9 +269,7 @@ impl AuditLog {
     /// Lets `add` put one event into the executor's queue, unless that is full.
     fn add<T>(&self, executor: u16, add: impl FnOnce(&mut Queue) -> T) -> Option<T> {
         let mut queue = lock(&self.shared.queues[usize::from(executor)]);
-        let share = |budget| budget / BUDGET_DIVISOR / self.shared.queues.len();
-        let bytes_max = Budget::process().bytes().map_or(QUEUE_BYTES_MAX, share);
-        if queue.batch.lines.len() + queue.held.bytes() >= bytes_max.min(QUEUE_BYTES_MAX) {
+        if queue.bytes() >= self.queue_bytes_max() {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);
             return None;
         }
@@ -265,6 +280,35 @@ impl AuditLog {
             self.wake();
         }
         Some(added)
+    }
+
+    #[inline]
+    fn queue_bytes_max(&self) -> usize {
+        let share = |budget| budget / BUDGET_DIVISOR / self.shared.queues.len();
+        let bytes_max = Budget::process().bytes().map_or(QUEUE_BYTES_MAX, share);
+        bytes_max.min(QUEUE_BYTES_MAX)
+    }
+
+    /// Whether a stranger may add events of this length. If so, they are taken from the allowance.
+    pub(super) fn admits_stranger(&self, executor: u16, bytes: usize) -> bool {
+        let queued_bytes = lock(&self.shared.queues[usize::from(executor)]).bytes();
+        queued_bytes + bytes <= self.queue_bytes_max() / 2
+            && lock(&self.shared.strangers).spend(bytes)
+    }
+
+    /// Counts a stranger's request in place of its events, of which one may be `held`.
+    pub(super) fn omit(&self, executor: u16, held: Option<Ticket>, status: u16, address: &str) {
+        if let Some(ticket) = held {
+            lock(&self.shared.queues[usize::from(executor)])
+                .held
+                .withdraw(ticket);
+        }
+        lock(&self.shared.strangers).omit(since_boot(), status, address);
+    }
+
+    /// The requests that were only counted, since the start.
+    pub(super) fn omitted(&self) -> u64 {
+        lock(&self.shared.strangers).total()
     }
 
     /// The events that were written, and dropped, since the start.
@@ -322,7 +366,14 @@ fn keep_writing(shared: &Shared, mut options: AuditOptions) {
         let is_last = shared.is_stopping.load(Ordering::Acquire);
         file.take_if(|it| it.follow_path(SystemTime::now()).is_err());
         let ages = Duration::from_nanos(boottime_ns() - aged_at_ns) >= HOLD_TIME;
+        let omitted = lock(&shared.strangers).take_due(since_boot(), is_last);
+        if let Some(omitted) = omitted {
+            let id = id_of([random_u64(), random_u64()]);
+            let batch = &mut lock(&shared.queues[0]).batch;
+            batch.push(|out| omitted.append_to(id, unix_time(), out));
+        }
         let mut is_holding = false;
+        let mut written_bytes = 0;
         for (queue, taken) in shared.queues.iter().zip(&mut spares) {
             let mut queue = lock(queue);
             if ages || is_last {
@@ -350,8 +401,10 @@ fn keep_writing(shared: &Shared, mut options: AuditOptions) {
             shared.dropped.fetch_add(lost, Ordering::Relaxed);
             let written_events = taken.events - lost;
             shared.written.fetch_add(written_events, Ordering::Relaxed);
+            written_bytes += taken.lines.len() - rest.len();
             taken.clear();
         }
+        lock(&shared.strangers).earn(written_bytes);
         if ages {
             aged_at_ns = boottime_ns();
         }
@@ -491,6 +544,18 @@ mod tests {
         assert!(log.hold(0, held(b"dropped")).is_none());
         assert!(!log.push(0, long, |out| out.push(b'\n')));
         assert_eq!((events(), log.totals()), (2, [0, 2]));
+    }
+
+    #[test]
+    fn strangers_leave_half_of_a_queue_to_others() {
+        let (log, _writer) = AuditLog::new(Path::new("unused"), 1);
+        lock(&log.shared.strangers).fit_to(None);
+        assert!(log.push(0, None, |out| out.resize(QUEUE_BYTES_MAX / 2 - 1, b'x')));
+        assert!(!log.admits_stranger(0, 2));
+        assert!(log.admits_stranger(0, 1));
+        log.omit(0, log.hold(0, held(b"omitted")), 403, "");
+        assert_eq!(lock(&log.shared.queues[0]).events(), 1);
+        assert_eq!((log.omitted(), log.totals()), (1, [0, 0]));
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub use ready::initial_management;
 pub use renewals::renewable_here;
 pub(crate) use resolver::same as is_same_secret;
 pub use resolver::{AclResolver, Rights};
-pub use secrets::reveals_secrets;
+pub use secrets::{has_secrets, reveals_secrets};
 pub use stamps::TokenStamps;
 pub use state::{AccessState, PrimaryContact};
 pub use watches::{WatchScope, scope_changed};

@@ -104,6 +104,11 @@ impl Principal {
         self.0.as_ref().is_none_or(is_current)
     }
 
+    /// As [`Authorizer::greatest_grant`].
+    pub(crate) fn greatest_grant(&self) -> Access {
+        (self.0.as_ref()).map_or(Access::Write, |bearer| bearer.authorizer.greatest_grant())
+    }
+
     /// Whether it has this access to a resource.
     pub fn may(&self, resource: Resource, name: &[u8], wanted: Access) -> bool {
         match &self.0 {

@@ -8,12 +8,17 @@ pub fn reveals_secrets(query: &QueryBody) -> bool {
     let QueryBody::Record(question) = query else {
         return false;
     };
-    match RecordQuery::decode(question) {
-        Ok(RecordQuery::Archive) => true,
-        Ok(RecordQuery::Acl(query)) => {
+    RecordQuery::decode(question).is_ok_and(|query| has_secrets(&query))
+}
+
+/// The same for a decoded query on records.
+pub fn has_secrets(query: &RecordQuery) -> bool {
+    match query {
+        RecordQuery::Archive => true,
+        RecordQuery::Acl(query) => {
             matches!(query, AclQuery::Token { .. } | AclQuery::Tokens { .. })
         }
-        Ok(RecordQuery::Queries(query)) => !matches!(query, PreparedQueryRead::Execute(_)),
+        RecordQuery::Queries(query) => !matches!(query, PreparedQueryRead::Execute(_)),
         _ => false,
     }
 }

@@ -18,6 +18,7 @@
 
 use std::{cell::Cell, rc::Rc, time::Instant};
 
+use curia_acl::ANONYMOUS_SECRET;
 use curia_config::http_rules;
 use curia_gateway::{
     Gateway, Written,
@@ -37,7 +38,7 @@ use wire::Failure;
 
 use super::{audit, context::Context, rate_limit};
 use crate::{
-    auth::{Principal, Purpose},
+    auth::{self, AclResolver, Principal, Purpose},
     connection::{
         access_log::AccessLogLine,
         admission::{
@@ -47,7 +48,14 @@ use crate::{
         socket::Connection,
     },
     error::HttpError,
-    request::{body::BodyLimit, browser::Provenance, class::Class, command, head, path::Route},
+    request::{
+        body::BodyLimit,
+        browser::Provenance,
+        class::Class,
+        command, head,
+        params::Params,
+        path::{Family, Route},
+    },
     response::reply::Finished,
 };
 
@@ -137,11 +145,22 @@ pub(crate) fn admit<G: Gateway>(
         has_foreign_host: false,
         is_write: Cell::new(!request.method.is_safe()),
         applied_index: Cell::new(0),
-        audited: context.audit(!request.method.is_safe(), |begin| request.audit(begin)),
+        audited: context.audit(
+            !request.method.is_safe(),
+            || request.reveals_secrets(&context.acl_resolver),
+            |begin| request.audit(begin),
+        ),
         line: request.access_log_line(),
     };
     match admitted.check(request) {
-        Ok(()) => Ok(admitted),
+        Ok(()) => {
+            if let Some(audited) = &admitted.audited
+                && !admitted.has_foreign_host
+            {
+                audited.admit();
+            }
+            Ok(admitted)
+        }
         Err(error) => Err(Refusal {
             finished: admitted.finish(error.status),
             error,
@@ -155,6 +174,20 @@ impl Incoming<'_> {
             Form::Http(parts) => parts.uri.path(),
             Form::Command(command) => command.path,
         }
+    }
+
+    /// Whether its response may have a secret that its sender has not brought.
+    fn reveals_secrets(&self, resolver: &AclResolver) -> bool {
+        let (Form::Http(parts), Route::Family(family, rest)) = (self.form, self.route) else {
+            return false;
+        };
+        let reads_default_token = || {
+            let params = Params::parse(parts.uri.query()).unwrap_or_default();
+            auth::presented_token(&parts.headers, params.get("token")).is_none()
+                && resolver.token_of(None) != ANONYMOUS_SECRET
+        };
+        auth::reveals_secrets(self.method, *family, rest)
+            || *family == Family::Acl && rest == "token/self" && reads_default_token()
     }
 
     fn audit(&self, begin: BeginAudit<'_>) -> Audited {
@@ -390,12 +423,17 @@ impl<G: Gateway> Context<G> {
     }
 
     /// Begins the audit entry of a request of any protocol. `describe` is called only if such requests are audited.
+    /// A read that reveals secrets is audited whenever writes are.
     pub(crate) fn audit(
         &self,
         is_write: bool,
+        reveals_secrets: impl FnOnce() -> bool,
         describe: impl FnOnce(BeginAudit<'_>) -> Audited,
     ) -> Option<Audited> {
-        let auditor = self.auditor.get().filter(|it| it.covers(is_write))?;
+        let auditor = self.auditor.get().filter(|auditor| auditor.covers(true))?;
+        if !is_write && !auditor.covers(false) && !reveals_secrets() {
+            return None;
+        }
         Some(describe(&|request| auditor.begin(request, is_write)))
     }
 

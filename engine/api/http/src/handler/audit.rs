@@ -96,9 +96,14 @@ pub(super) fn of_http(
     let pattern = served.map(|at| ROUTES[at].pattern);
     let is_renewal = parts.method == Method::PUT
         && pattern.is_some_and(|it| it.starts_with("/v1/session/renew/"));
+    let needs_no_rule = matches!(
+        pattern,
+        Some("/v1/acl/login" | "/v1/acl/bootstrap" | "/v1/query" | "/v1/query/{id}")
+    );
     describe(parts, connection, &endpoint(&path, pattern), |request| {
         begin(&AuditedRequest {
             is_renewal,
+            needs_no_rule,
             ..*request
         })
     })

@@ -66,6 +66,7 @@ impl LinkRoutes for InternalRoutes {
                 name if name.starts_with("wan/") => {
                     let routes = WanRoutes {
                         router: &self.router,
+                        service: &self.service,
                         acl_resolver: self.acl_resolver.enabled(),
                         prober: &self.prober,
                     };

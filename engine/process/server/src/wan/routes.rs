@@ -7,13 +7,14 @@ use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
-use curia_datapath::routing::router::Router;
+use curia_datapath::routing::{any_router::AnyRouter, router::Router};
 use curia_fsm::{Feature, replication::Kind};
 use curia_gateway::{
     ClusterView,
     auth::{AclResolver, Principal, Purpose, ask, executed},
     json_stream::JsonStream,
 };
+use curia_http::{HttpService, status_of};
 use curia_io::random::random_u64;
 use curia_link::{
     Broken, LinkBody, LinkCall,
@@ -39,10 +40,12 @@ use super::probes::{PROBE_ROUTE, Prober};
 
 /// How long a request for objects waits for a change.
 const OBJECTS_WAIT: Duration = Duration::from_secs(60);
+const TOKENS_PATH: &str = "/v1/acl/tokens";
 
 /// What the routes need.
 pub(crate) struct WanRoutes<'a> {
     pub(crate) router: &'a Router,
+    pub(crate) service: &'a HttpService<AnyRouter>,
     pub(crate) acl_resolver: Option<&'a AclResolver>,
     pub(crate) prober: &'a Rc<Prober>,
 }
@@ -68,7 +71,7 @@ impl WanRoutes<'_> {
             }
             RESOLVE_ROUTE => json(&self.resolve(&call, &body).await?),
             EXECUTE_ROUTE => return Ok(self.execute(&call, parse(&body)?).await?.into()),
-            OBJECTS_ROUTE => return self.objects(&call, parse(&body)?).await,
+            OBJECTS_ROUTE => return self.audited_objects(&call, parse(&body)?).await,
             name => {
                 return Err(refused(format!(
                     "this server has no internal route {name:?}; upgrade it"
@@ -153,12 +156,30 @@ impl WanRoutes<'_> {
         JsonStream::from(found.instances).whole().await
     }
 
+    /// As [`Self::objects`]. Tokens have their secrets, so a request for them is audited.
+    async fn audited_objects(
+        &self,
+        call: &LinkCall,
+        asked: ObjectsRequest,
+    ) -> Result<LinkBody, Failure> {
+        if asked.kind != Kind::Token {
+            return self.objects(call, asked).await;
+        }
+        let audited =
+            (self.service).audit_command(&Method::GET, TOKENS_PATH, &call.token, call.peer.address);
+        let objects = self.objects(call, asked).await;
+        if let Some(audited) = audited {
+            audited.complete(objects.as_ref().map_or_else(status_of, |_| 200));
+        }
+        objects
+    }
+
     /// No ACL filter applies: a list that ACLs had filtered would make the secondary delete the rest.
     async fn objects(&self, call: &LinkCall, asked: ObjectsRequest) -> Result<LinkBody, Failure> {
         let path = match asked.kind {
             Kind::Policy => "/v1/acl/policies",
             Kind::Role => "/v1/acl/roles",
-            Kind::Token => "/v1/acl/tokens",
+            Kind::Token => TOKENS_PATH,
             Kind::ConfigEntry => "/v1/config/",
         };
         call.admit_as(&Method::GET, path)?;

@@ -29,8 +29,8 @@ use curia_archive::{
 use curia_budget::Budget;
 use curia_fsm::restore::piecewise::RESTORED_INDEX_MAX;
 use curia_gateway::{
-    AnswerBody, Gateway, ServerRequests, auth::unix_time_ns, json_stream::JsonStream,
-    metrics::Counted, watermark::position,
+    AnswerBody, Gateway, ServerRequests, audit::Effect, auth::unix_time_ns,
+    json_stream::JsonStream, metrics::Counted, watermark::position,
 };
 use curia_io::random::random_uuid;
 use curia_query::RecordQuery;
@@ -248,6 +248,8 @@ fn not_made(error: &io::Error) -> Failure {
 }
 
 pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose) -> Outcome<G> {
+    // Until the first step is proposed, even status 500 means that nothing has changed.
+    call.admitted.note(Effect::Rejected(0));
     if call.params.freshness()?.mode == ReadMode::Stale {
         return Err(HttpError::internal("stale not allowed for restore"));
     }
@@ -273,6 +275,7 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
     if let Some(guard) = &guard {
         guard.check(&call.context.gateway).await?;
     }
+    call.admitted.note(Effect::Write);
     let id = random_uuid().to_string();
     if let Some(grace) = grace {
         // Before the switch, so that no failure afterwards leaves the nodes without it.

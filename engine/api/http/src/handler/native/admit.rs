@@ -57,11 +57,18 @@ pub(crate) fn admit<G: Gateway, P>(
 ) -> Result<NativeAdmitted<P>, Failure> {
     let is_write = request.frame.kind == FrameKind::Propose;
     let mut admitted = NativeAdmitted::unaudited();
-    admitted.audited = context.audit(is_write, |begin| audit::describe(request, address, begin));
+    admitted.audited = context.audit(
+        is_write,
+        || audit::reveals_secrets(request),
+        |begin| audit::describe(request, address, begin),
+    );
     if let Some(caller) = caller
         && let Err(why) = admitted.check(caller, request)
     {
         return Err(admitted.refuse(why));
+    }
+    if let Some(audited) = &admitted.audited {
+        audited.admit();
     }
     let uncounted = Uncounted {
         route: ROUTE,

@@ -3,9 +3,12 @@
 use std::borrow::Cow;
 
 use curia_fsm::{LogCommand, records::RecordOp, sessions::SessionVerb};
-use curia_gateway::audit::{Audited, AuditedRequest, Object, Protocol, text_of};
+use curia_gateway::{
+    audit::{Audited, AuditedRequest, Object, Protocol, text_of},
+    auth::has_secrets,
+};
 use curia_query::RecordQuery;
-use wire::{Command, KvVerb, QueryBody, TxnOps};
+use wire::{Command, KvVerb, Query, QueryBody, RecordKind, TxnOps};
 
 use super::request::{NativeContent, NativeRequest};
 use crate::handler::admit::BeginAudit;
@@ -27,12 +30,34 @@ pub(super) fn describe(
         token: request.token().unwrap_or(request.connection_token),
         operation: &operation,
         is_renewal: is_renewal(request),
+        needs_no_rule: needs_no_rule(request),
         endpoint: &endpoint,
         remote_addr: address,
         ..AuditedRequest::default()
     });
     audited.name(objects);
     audited
+}
+
+/// Whether its result may have the secrets of others.
+pub(super) fn reveals_secrets(request: &NativeRequest<'_>) -> bool {
+    match request.content() {
+        Ok(NativeContent::Query(Query {
+            body: QueryBody::Record(question),
+            ..
+        })) => request.record_query(question).is_ok_and(has_secrets),
+        _ => false,
+    }
+}
+
+fn needs_no_rule(request: &NativeRequest<'_>) -> bool {
+    let Ok(NativeContent::Command(Command::Record(record))) = request.content() else {
+        return false;
+    };
+    matches!(
+        record.kind,
+        RecordKind::AclBootstrap | RecordKind::PreparedQuery
+    )
 }
 
 fn is_renewal(request: &NativeRequest<'_>) -> bool {
@@ -88,6 +113,7 @@ fn of_command<'f>(request: &NativeRequest<'f>, command: &Command<'f>) -> Describ
         Command::Record(record) => {
             let objects = match request.record_command(*record) {
                 Ok(LogCommand::Record(op)) => Object::of_record(op),
+                Ok(LogCommand::Login(command)) => vec![Object::of_login(command)],
                 _ => Vec::new(),
             };
             (
