@@ -134,6 +134,7 @@ info:
     | `X-Consul-Query-Backend` | Always `blocking-query`. |
     | `X-Curia-Warning` | A problem that did not fail the request. It can be repeated. |
     | `X-Curia-Error-Line` | With an error in a policy's rules: its line. |
+    | `X-Curia-Outcome` | `rejected` with status 500, if the write of an ACL object was refused and so not applied. |
 
     ## Errors
 

@@ -21,6 +21,8 @@ pub struct HttpError {
     pub(crate) line: Option<NonZeroU32>,
     /// It comes from a failure that [rules out an effect](is_rejection).
     pub(crate) is_rejection: bool,
+    /// The request's write was applied before it.
+    pub(crate) follows_write: bool,
     /// The failure in this datacenter that it reports, if any.
     pub(crate) cause: Option<FailureKind>,
     /// The code of the refusal that it reports.
@@ -36,6 +38,7 @@ impl HttpError {
             close: false,
             line: None,
             is_rejection: false,
+            follows_write: false,
             cause: None,
             refusal: RefusalCode::Other,
         }
@@ -90,10 +93,18 @@ impl HttpError {
     /// This error of a read that follows a committed write. Its own status and text could promise that nothing was
     /// written, and commands would repeat the write at another agent.
     pub(crate) fn after_write(self) -> Self {
-        Self::internal(format!(
+        Self::despite_write(format!(
             "the write was applied, but its result cannot be read back, so do not repeat it: {}",
             self.text
         ))
+    }
+
+    /// Status 500 for a request whose write was applied.
+    pub(crate) fn despite_write(text: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            follows_write: true,
+            ..Self::internal(text)
+        }
     }
 
     /// A path below `/v1/` that names nothing. Clients match on Consul's text.

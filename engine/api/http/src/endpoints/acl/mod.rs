@@ -33,7 +33,7 @@ use curia_io::random::random_uuid;
 use curia_query::{AclQuery, RecordQuery, acl::View};
 use curia_state::records::{AclToken, PolicyLink};
 use curia_syntax::go_compat::parse_bool;
-use http::{Method, StatusCode};
+use http::{HeaderName, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use wire::{FailureKind, ReadMode, RefusalCode, texts};
 
@@ -46,6 +46,9 @@ use crate::{
 
 /// The file that allows one more bootstrap; it holds the index of the last.
 pub(crate) const RESET_FILE: &str = "acl-bootstrap-reset";
+
+/// `rejected` in a response with status 500 whose write was not applied.
+const X_CURIA_OUTCOME: HeaderName = HeaderName::from_static("x-curia-outcome");
 
 pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
     // With ACLs off, a client agent may still enforce the mode of a lost cluster, which only that route lowers.
@@ -90,7 +93,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         ("logout", ..) => Box::pin(login::logout(call)).await,
         (kind, argument, method) => {
             let principal = call.principal().await?;
-            match kind {
+            let outcome = match kind {
                 "token" | "tokens" => tokens(call, &principal, kind, argument, &method).await,
                 "policy" | "policies" => policies(call, kind, argument, &method).await,
                 "role" | "roles" => roles(call, kind, argument, &method).await,
@@ -98,9 +101,22 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
                     templates::answer(call, argument).await
                 }
                 _ => Box::pin(methods::answer(call, kind, argument)).await,
+            };
+            if matches!(method, Method::PUT | Method::DELETE) {
+                return outcome.or_else(mark_rejection::<G>);
             }
+            outcome
         }
     }
+}
+
+/// Marks the refusal of an object's write. Consul gives it status 500, which a write of unknown outcome has too.
+fn mark_rejection<G: Gateway>(error: HttpError) -> Outcome<G> {
+    let is_refusal = error.cause.is_none() && !error.follows_write;
+    if !is_refusal || error.status != StatusCode::INTERNAL_SERVER_ERROR {
+        return Err(error);
+    }
+    Ok(Reply::refusal(error).header(X_CURIA_OUTCOME, HeaderValue::from_static("rejected")))
 }
 
 /// Decodes the name in a path a second time, because Consul's Go client escapes it twice. No valid name has a `%`.
@@ -179,7 +195,7 @@ async fn written<G: Gateway>(call: &mut Call<'_, G>, question: AclQuery) -> Outc
     let read = call.ask(ReadOptions::default(), question.into()).await;
     let (_, document) = read.map_err(HttpError::after_write)?;
     match &document[..] {
-        b"null" => Err(HttpError::internal(
+        b"null" => Err(HttpError::despite_write(
             "the object was deleted right after the write",
         )),
         _ => Ok(Reply::json(Content::Whole(call.styled(document)))),
