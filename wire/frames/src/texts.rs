@@ -57,6 +57,10 @@ pub const NO_LEADER: &str = "No cluster leader";
 pub const NO_SERVERS: &str = "No known Consul servers";
 /// How the errors of a server that is no longer a member begin.
 pub const SERVER_REMOVED: &str = "this server was removed from the cluster";
+/// What stands before the level in the refusal of a command that the cluster does not allow yet.
+pub const NEEDS_LEVEL: &str = " needs feature level ";
+/// How the event of a server that has regained the quorum ends. The event of its loss has the same kind.
+pub const QUORUM_AGAIN: &str = "reaches a quorum again";
 
 // Names that the tokio client shares with agents.
 

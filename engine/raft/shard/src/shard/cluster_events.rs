@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use curia_fsm::restore;
 use curia_membership::events::{EventKind, Occurrence};
-use wire::{Index, Member, ServerId, Term};
+use wire::{Index, Member, ServerId, Term, texts};
 
 use super::Shard;
 use crate::event::{Effects, Notice};
@@ -130,7 +130,7 @@ impl Shard {
         let voters = peers.members.iter().filter(|it| it.voter).count();
         let what = match (self.observer.lacks_quorum, self.replica.leader()) {
             (false, None) if silent > 0 && 2 * silent >= voters => "reaches no quorum of voters",
-            (true, Some(_)) => "reaches a quorum again",
+            (true, Some(_)) => texts::QUORUM_AGAIN,
             _ => return,
         };
         self.observer.lacks_quorum = !self.observer.lacks_quorum;

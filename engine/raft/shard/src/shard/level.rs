@@ -9,7 +9,7 @@ use curia_fsm::{
     level::{SERVING_MIN, too_low},
 };
 use curia_query::{AclQuery, RecordQuery, ShardQuery, wan::WanQuery};
-use wire::{Failure, FailureKind, Query, QueryBody};
+use wire::{Failure, FailureKind, Query, QueryBody, texts};
 
 use super::Shard;
 use crate::reads::not_leader;
@@ -46,9 +46,10 @@ impl Shard {
 #[cold]
 pub fn needs_level(feature: Feature, level: u32) -> Failure {
     let why = format!(
-        "{} needs feature level {}, and the cluster is at level {level}; upgrade and start all servers, or remove \
+        "{}{}{}, and the cluster is at level {level}; upgrade and start all servers, or remove \
          those that are gone, and end any hold of the level",
         feature.subject(),
+        texts::NEEDS_LEVEL,
         feature.level()
     );
     Failure::new(FailureKind::Refused, why)
