@@ -9,17 +9,16 @@ export const TIMEOUT_MS = 15_000;
 
 /** A request that failed. */
 export class ApiError extends Error {
-  /** Whether the request is a write that may have been applied all the same. */
-  isOutcomeUnknown = false;
-
   /**
    * @param {number} status 0 if no response arrived
    * @param {string} message
+   * @param {boolean} isOutcomeUnknown whether the request is a write that may have been applied all the same
    * @param {number} [line] the line of a policy's rules that the error is about
    */
-  constructor(status, message, line) {
+  constructor(status, message, isOutcomeUnknown, line) {
     super(message);
     this.status = status;
+    this.isOutcomeUnknown = isOutcomeUnknown;
     this.line = line;
   }
 }
@@ -34,12 +33,16 @@ export const isUnknownToken = (error) => error instanceof ApiError && error.mess
 export const isDenied = (error) => error instanceof ApiError && error.status === 403;
 
 /**
- * Whether a write with this error may have been applied. Status 500 has many causes, of which only these two are known
- * to change nothing. 502 and 504 come from a proxy.
- * @param {ApiError} error
+ * Whether a write that got an error response may have been applied. Status 500 has many causes, of which only the
+ * marked ones and those with these texts are known to change nothing. 502 and 504 come from a proxy.
+ * @param {Response} response
+ * @param {string} message
  */
-const mayBeApplied = ({ status, message }) =>
-  [0, 500, 502, 504].includes(status) && ![texts.NO_LEADER, texts.NO_SERVERS].some((text) => message.startsWith(text));
+function mayBeApplied({ status, headers }, message) {
+  if (![500, 502, 504].includes(status) || headers.get("X-Curia-Outcome") === "rejected") return false;
+  const isUnsent = [texts.NO_LEADER, texts.NO_SERVERS].some((text) => message.startsWith(text));
+  return !isUnsent && !message.includes(texts.NEEDS_LEVEL);
+}
 
 /** Whether the agent has ACLs enabled. Both are false until it has answered. */
 export const acls = { enabled: false, areDisabled: false };
@@ -71,7 +74,7 @@ export function pathOf(endpoint, name) {
  * @typedef {object} Reply
  * @property {T | null} data `null` if the object does not exist
  * @property {string} index
- * @property {boolean} isFiltered whether ACLs have hidden a part
+ * @property {boolean} isFiltered whether ACLs may have hidden a part
  * @property {string} next where the next page of keys starts, percent-encoded; empty on the last page
  * @property {string} warning about an object that was written
  */
@@ -87,7 +90,6 @@ export async function request(path, options = {}) {
   try {
     return await send(path, options);
   } catch (error) {
-    if (error instanceof ApiError && options.method) error.isOutcomeUnknown = mayBeApplied(error);
     if (options.method || !isUnknownToken(error) || !/^acl\/token\/(?!self$)[^/]+$/.test(path)) throw error;
     // The API says the same of a missing token and of the user's own. This request fails only for the latter.
     await send("acl/templated-policies", { signal: options.signal, query: { stale: true } });
@@ -126,11 +128,12 @@ async function send(path, options) {
     text = await response.text();
   } catch {
     signal?.throwIfAborted();
-    throw new ApiError(0, `The agent at ${location.host} does not answer.`);
+    throw new ApiError(0, `The agent at ${location.host} does not answer.`, method !== "GET");
   }
   const isMissing = response.status === 404 && method === "GET" && response.headers.has("X-Consul-Index");
   if (!response.ok && !isMissing) {
-    throw new ApiError(response.status, text.trim(), Number(response.headers.get("X-Curia-Error-Line")) || undefined);
+    const line = Number(response.headers.get("X-Curia-Error-Line")) || undefined;
+    throw new ApiError(response.status, text.trim(), method !== "GET" && mayBeApplied(response, text), line);
   }
   return {
     data: isMissing || text === "" ? null : parse(text),

@@ -71,10 +71,25 @@ export function patch(parent, ...children) {
   for (const node of [...parent.childNodes]) if (!kept.has(node)) node.remove();
   let next = parent.firstChild;
   for (const node of nodes) {
-    if (next && node === next) next = next.nextSibling;
+    // A node loses the focus and the selection when it moves, so the others move around it.
+    if (node === next || (node.parentNode === parent && node.contains(nodeInUse(parent)))) next = node.nextSibling;
     else parent.insertBefore(node, next);
   }
 }
+
+/**
+ * The node in `parent` that has the focus, or else the start of the selection.
+ * @param {Element} parent
+ */
+const nodeInUse = (parent) =>
+  parent.contains(document.activeElement) ? document.activeElement : (getSelection()?.anchorNode ?? null);
+
+/**
+ * Whether the focus is in a field of `element`. Its text, caret and selection are then the user's.
+ * @param {Element} element
+ */
+export const hasFocusedField = (element) =>
+  element.contains(document.activeElement) && Boolean(document.activeElement?.matches("input, textarea, select"));
 
 /**
  * @param {Node} node

@@ -1,8 +1,9 @@
-// The form for a key's value and flags. What it was given comes back unchanged unless the user edits it.
+// The form for a key's value, flags and TTL. What it was given comes back unchanged unless the user edits it.
 
-import { h, patch } from "./dom.js";
+import { h, hasFocusedField, patch } from "./dom.js";
 import { size } from "./format.js";
 import { asText, fromBase64, fromText, sizeOf, toBase64 } from "./kv.js";
+import { lifetimeInput, readLifetime } from "./lifetime.js";
 
 /**
  * @typedef {object} Content
@@ -18,39 +19,69 @@ export class Editor {
   element;
   #area = h("textarea", { "aria-label": "Value", spellcheck: "false", autocapitalize: "off", rows: 12 });
   #flags = h("input", { class: "flags", inputmode: "numeric", autocomplete: "off" });
+  #ttl = lifetimeInput("");
   #encodings = h("div", { class: "segments", role: "group", "aria-label": "Encoding" });
   #size = h("span", { class: "muted" });
   /** @type {string | null} the line break of a text; `null` if the value is shown in Base64 */
   #newline = "\n";
+  /** Whether the user has not chosen Base64. */
+  #prefersText = true;
   #owner;
 
   /**
    * @param {object} owner
    * @param {() => string} owner.fileName
    * @param {() => void} owner.onEdit
+   * @param {() => void} owner.onTtlEdit
    * @param {() => void} [owner.onDownload]
-   * @param {() => void} [owner.onLoad] is called before `onEdit` when a file has replaced the value
+   * @param {(file: string) => void} [owner.onLoad] is called before `onEdit` when a file has replaced the value
    */
   constructor(owner) {
     this.#owner = owner;
     this.#area.oninput = this.#flags.oninput = () => this.#edited();
+    this.#ttl.oninput = owner.onTtlEdit;
     const picker = h("input", { type: "file", hidden: true, onchange: () => void this.#loadFile(picker) });
     const tools = h(
       "div",
       { class: "controls" },
       h("label", { class: "line" }, "Flags", this.#flags),
+      h("label", { class: "line" }, "TTL", this.#ttl),
       h("button", { type: "button", onclick: () => picker.click() }, "Load file"),
       h("button", { type: "button", onclick: () => this.#download() }, "Download"),
     );
     const head = h("div", { class: "card-head" }, this.#encodings, this.#size, tools, picker);
     this.element = h("div", { class: "card editor" }, head, this.#area);
     this.set({ value: "", flags: "0" });
+    this.describeTtl({ isKept: false, isRequired: false });
   }
 
   /** @param {Content} content */
   set({ value, flags }) {
     this.#flags.value = flags;
-    this.#showValue(value, true);
+    this.#showValue(value, this.#prefersText);
+  }
+
+  isFocused() {
+    return hasFocusedField(this.element);
+  }
+
+  /** The TTL that the user has typed, as `readLifetime` returns it. */
+  ttl() {
+    return readLifetime(this.#ttl);
+  }
+
+  clearTtl() {
+    this.#ttl.value = "";
+  }
+
+  /**
+   * @param {object} field
+   * @param {boolean} field.isKept whether the key keeps its TTL if the field is empty
+   * @param {boolean} field.isRequired
+   */
+  describeTtl({ isKept, isRequired }) {
+    this.#ttl.placeholder = isKept ? "empty to keep it" : "never, or 7d";
+    this.#ttl.required = isRequired;
   }
 
   /** @returns {Content | null} `null` if a field is invalid, which the form then reports on submit */
@@ -89,7 +120,7 @@ export class Editor {
     const isBinary = !isText && value !== null && !asText(value);
     /** @type {(label: string, wantsText: boolean) => Node} */
     const button = (label, wantsText) => {
-      const onclick = () => this.#showValue(value ?? "", wantsText);
+      const onclick = () => this.#showValue(value ?? "", (this.#prefersText = wantsText));
       const disabled = wantsText !== isText && (value === null || isBinary);
       return h("button", { type: "button", "aria-pressed": String(wantsText === isText), disabled, onclick }, label);
     };
@@ -110,7 +141,7 @@ export class Editor {
     if (!file) return;
     if (file.size > FILE_BYTES_MAX) return patch(this.#size, `${file.name} is too large for a value`);
     this.#showValue(toBase64(new Uint8Array(await file.arrayBuffer())), true);
-    this.#owner.onLoad?.();
+    this.#owner.onLoad?.(file.name);
     this.#owner.onEdit();
   }
 

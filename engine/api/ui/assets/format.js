@@ -17,12 +17,22 @@ export function duration(ms) {
   return ms < 1000 ? `${compact(ms)} ms` : `${compact(ms / 1000)} s`;
 }
 
+/** @param {string} text a duration in Go's notation */
+const goParts = (text) => [...text.matchAll(/([\d.]+)([^\d.]+)/g)].filter(([, value]) => Number(value) > 0);
+
+/** @type {Record<string, number>} */
+const UNIT_SECONDS = { h: 3600, m: 60, s: 1, ms: 0.001 };
+
+/** @param {string} text a duration in Go's notation */
+export const goSeconds = (text) =>
+  goParts(text).reduce((sum, [, value, unit = ""]) => sum + Number(value) * (UNIT_SECONDS[unit] ?? 0), 0);
+
 /**
  * A duration in Go's notation, in the style of the others: `1m2.345s` becomes `1 min 2.35 s`.
  * @param {string} text
  */
 export function goDuration(text) {
-  const parts = [...text.matchAll(/([\d.]+)([^\d.]+)/g)].filter(([, value]) => Number(value) > 0);
+  const parts = goParts(text);
   const shown = parts.map(([, value, unit]) => `${precise.format(Number(value))} ${unit === "m" ? "min" : unit}`);
   return shown.join(" ") || "0";
 }
@@ -53,9 +63,9 @@ function zone(date) {
 
 /**
  * The local date and time, as `2025-01-31 23:59:59 UTC+01:00`.
- * @param {string} rfc3339
+ * @param {string | number} time in RFC 3339, or in ms since 1970
  */
-export const dateTime = (rfc3339) => `${new Date(rfc3339).toLocaleString("sv")} ${zone(new Date(rfc3339))}`;
+export const dateTime = (time) => `${new Date(time).toLocaleString("sv")} ${zone(new Date(time))}`;
 
 /**
  * The local time without its zone, for where another time shows that.

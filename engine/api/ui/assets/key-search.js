@@ -1,16 +1,19 @@
 // Searches the names of the keys below a folder for words.
 //
 // The API lists keys only by prefix, so the browser reads pages of names and compares them. It reads one page, and
-// the others only when the user asks, because a folder can have millions of keys.
+// the others only when the user asks, because a folder can have millions of keys. It repeats the search, so that
+// the matches stay current.
 
 import { pathOf, request } from "./api.js";
 import { h, patch } from "./dom.js";
 import { integer } from "./format.js";
+import { pace } from "./live.js";
 import { href } from "./routes.js";
-import { errorNotice, icon, link, muted, table, tableHeading } from "./widgets.js";
+import { icon, link, muted, readNotice, table, tableHeading } from "./widgets.js";
 
 /** @import { Reply } from "./api.js" */
 /** @import { Column } from "./widgets.js" */
+/** @typedef {{matches: string[], searched: number, after: string}} Found `after` is empty if no key is left */
 
 /** Names in one request. */
 const NAMES_PER_REQUEST = 5000;
@@ -32,10 +35,6 @@ export function searchNames(end, element, folder, text) {
   // A pasted path may have slashes around it.
   const words = text.toLowerCase().split(/\s+/).map((word) => word.replace(/^\/+|\/+$/g, "")).filter(Boolean);
   if (words.length === 0) return;
-  /** @type {string[]} */
-  const matches = [];
-  let searched = 0;
-  let after = "";
 
   /** @param {string} key */
   const isMatch = (key) => {
@@ -49,39 +48,54 @@ export function searchNames(end, element, folder, text) {
     { title: "Key", class: "name entry", cell: (key) => link(href("key", key), icon("key"), key.slice(folder.length)) },
   ];
 
-  /** @param {boolean} isSearching */
-  const show = (isSearching) => {
+  const firstPage = new AbortController();
+
+  /** @type {(found: Found, isSearching: boolean) => void} */
+  const show = ({ matches, searched, after }, isSearching) => {
     const isFull = matches.length >= MATCHES_MAX;
     const scope = isFull
       ? `the first ${MATCHES_MAX}; type more to narrow the search`
       : `${integer(matches.length)} in ${after ? "the first" : "all"} ${integer(searched)} keys below this folder`;
-    const searchAll = h("button", { class: "small", onclick: () => void read(true) }, "Search all keys");
+    const onclick = () => {
+      show({ matches, searched, after }, true);
+      firstPage.abort();
+      keepSearching(end, true);
+    };
+    const rest = isSearching ? muted("Searching…") : h("button", { class: "small", onclick }, "Search all keys");
     patch(
       element,
       tableHeading("Other matches", scope),
       matches.length > 0 && table(columns, matches.slice(0, MATCHES_MAX), (key) => key),
-      after !== "" && !isFull && h("div", { class: "line" }, isSearching ? muted("Searching…") : searchAll),
+      after !== "" && !isFull && h("div", { class: "line", "data-key": "rest" }, rest),
     );
   };
 
-  /** @param {boolean} readsAll whether to go on after one page */
-  const read = async (readsAll) => {
+  /**
+   * @param {AbortSignal} until
+   * @param {boolean} readsAll whether to go on after one page
+   */
+  const keepSearching = (until, readsAll) => {
     const path = pathOf("kv", folder);
     const query = { keys: true, stale: true, limit: String(NAMES_PER_REQUEST) };
-    try {
+    let showsProgress = true;
+    /** @param {AbortSignal} signal */
+    const step = async (signal) => {
+      /** @type {Found} */
+      const found = { matches: [], searched: 0, after: "" };
       do {
-        if (readsAll) show(true);
+        if (found.after && showsProgress) show(found, true);
+        const page = found.after ? `${path}?start-after=${found.after}` : path;
         /** @type {Reply<string[]>} */
-        const { data, next } = await request(after ? `${path}?start-after=${after}` : path, { query, signal: end });
-        end.throwIfAborted();
-        matches.push(...(data ?? []).filter(isMatch));
-        searched += data?.length ?? 0;
-        after = next;
-      } while (readsAll && after && matches.length < MATCHES_MAX);
-      show(false);
-    } catch (error) {
-      if (!end.aborted) patch(element, errorNotice(error));
-    }
+        const { data, next } = await request(page, { query, signal });
+        signal.throwIfAborted();
+        found.matches.push(...(data ?? []).filter(isMatch));
+        found.searched += data?.length ?? 0;
+        found.after = next;
+      } while (readsAll && found.after && found.matches.length < MATCHES_MAX);
+      showsProgress = false;
+      show(found, false);
+    };
+    pace(until, step, (error) => patch(element, readNotice(error)));
   };
-  setTimeout(() => end.aborted || void read(false), TYPING_PAUSE_MS);
+  setTimeout(() => keepSearching(AbortSignal.any([end, firstPage.signal]), false), TYPING_PAUSE_MS);
 }

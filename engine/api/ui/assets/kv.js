@@ -101,27 +101,33 @@ export function breadcrumbs(key, page = "keys", root = "Keys") {
   return [link(href(page), root), h("span", { class: "path" }, crumbs)];
 }
 
-/** The sessions that hold the locks on a page. A session's name and node never change. */
+/** A session's name and node never change, but the right to read them does. */
+const HOLDER_AGE_MS_MAX = 10_000;
+
+/** The sessions that hold the locks on a page. */
 export class Holders {
-  /** @type {Map<string, Session | undefined>} */
+  /** @type {Map<string, {session: Session | undefined, readAt: number}>} */
   #sessions = new Map();
 
   /**
-   * Looks up the sessions that are not known yet. One that cannot be read is shown by its ID.
+   * Looks up the sessions that were not read lately. One that cannot be read is shown by its ID.
    * @param {(string | undefined)[]} ids
    * @param {AbortSignal} signal
    */
   async load(ids, signal) {
     for (const id of ids) {
-      if (!id || this.#sessions.get(id)) continue;
+      if (!id || Date.now() - (this.#sessions.get(id)?.readAt ?? 0) < HOLDER_AGE_MS_MAX) continue;
       const reply = await request(`session/info/${id}`, { query: { stale: true }, signal }).catch(() => null);
-      this.#sessions.set(id, /** @type {Session[] | undefined} */ (reply?.data)?.[0]);
+      const session = /** @type {Session[] | undefined} */ (reply?.data)?.[0];
+      // A server that lags may not have a new session yet.
+      if (session || reply?.isFiltered) this.#sessions.set(id, { session, readAt: Date.now() });
+      else if (reply) this.#sessions.delete(id);
     }
   }
 
   /** @param {string} id */
   render(id) {
-    const session = this.#sessions.get(id);
+    const session = this.#sessions.get(id)?.session;
     const name = link(href("sessions", "", { q: id }), session?.Name || id);
     const node = session ? [" on ", link(href("nodes", session.Node), session.Node)] : [];
     return h("span", { class: "holder" }, icon("lock"), name, node, !isCurrent() && muted(" (last known)"));

@@ -9,13 +9,15 @@ import { TIMEOUT_MS, isDenied, request } from "./api.js";
 
 /** @import { ApiError, Options, Reply } from "./api.js" */
 
-const WAIT_S = 60;
+/** Short, because nothing wakes a query when its token loses a right, a TTL changes, or a token expires. */
+const WAIT_MS = 3000;
 export const POLL_MS = 2000;
 const RETRY_MS = 2000;
 /** The least time between two blocking queries, which bounds the load that a busy cluster causes. */
 const INTERVAL_MS_MIN = 500;
-/** After a result that is slow to read, the pause is so many times that long, up to the maximum. */
+/** After a result that is slow to read, the pause is so many times that long. */
 const PAUSE_FACTOR = 5;
+/** The longest such pause of `follow`. */
 const PAUSE_MS_MAX = 5000;
 
 /**
@@ -37,13 +39,6 @@ export const isCurrent = () => outdated.size === 0;
  * @param {() => void} listener
  */
 export const onCurrentChange = (end, listener) => events.addEventListener("current", listener, { signal: end });
-
-/**
- * Calls `listener` once, when the agent next has a leader again.
- * @param {AbortSignal} end
- * @param {() => void} listener
- */
-export const onRecovery = (end, listener) => events.addEventListener("recovery", listener, { signal: end, once: true });
 
 /**
  * @param {object} query
@@ -70,7 +65,6 @@ export function setAgent(leader, failure) {
   agent.failure = failure;
   const hasChanged = agent.hasLeader !== before.hasLeader || Boolean(failure) !== Boolean(before.failure);
   if (hasChanged || (before.leader && before.leader !== agent.leader)) refresh();
-  if (hasChanged && agent.hasLeader && !failure) events.dispatchEvent(new Event("recovery"));
 }
 
 /**
@@ -172,6 +166,22 @@ export const poll = (end, step, onError) =>
   repeat(end, (signal) => (agent.failure ? Promise.reject(agent.failure) : step(signal)), onError);
 
 /**
+ * As `poll`, for a step that can cost much. The longer it takes, the longer the pause after it, also if it fails.
+ * @param {AbortSignal} end
+ * @param {(signal: AbortSignal) => Promise<void>} step
+ * @param {(error: unknown) => void} onError
+ */
+export function pace(end, step, onError) {
+  /** @param {AbortSignal} signal */
+  const timed = async (signal) => {
+    const begun = performance.now();
+    await step(signal).catch((error) => signal.aborted || onError(error));
+    return Math.max(POLL_MS, PAUSE_FACTOR * (performance.now() - begun));
+  };
+  void poll(end, timed, onError);
+}
+
+/**
  * Calls `onReply` with the result of a GET, and again whenever it may have changed.
  * @template T
  * @param {AbortSignal} end
@@ -187,14 +197,15 @@ export function follow(end, path, query, onReply, onError) {
   /** @param {AbortSignal} signal */
   const step = async (signal) => {
     const blocks = mayBlock && index !== "" && since === interruption;
-    const mode = { index: blocks && index, wait: blocks && `${WAIT_S}s` };
+    const waitMs = blocks ? Math.round(WAIT_MS + pauseMs) : 0;
+    const mode = { index: blocks && index, wait: blocks && `${waitMs}ms` };
     const isConfirmed = agent.hasLeader;
     if (!isConfirmed) setOutdated(step, true);
-    const timeoutMs = TIMEOUT_MS + (blocks ? WAIT_S * 1000 : 0);
     [index, since] = ["", interruption];
     const begun = performance.now();
     /** @type {Reply<T>} */
-    const reply = await read(path, { query: { ...query, ...mode }, signal, timeoutMs });
+    const reply = await read(path, { query: { ...query, ...mode }, signal, timeoutMs: TIMEOUT_MS + waitMs });
+    const hasWaited = performance.now() - begun >= waitMs;
     signal.throwIfAborted();
     await onReply(reply, signal);
     signal.throwIfAborted();
@@ -202,7 +213,7 @@ export function follow(end, path, query, onReply, onError) {
     index = reply.index;
     if (!blocks) pauseMs = Math.min(PAUSE_FACTOR * (performance.now() - begun), PAUSE_MS_MAX);
     if (!mayBlock || index === "") return Math.max(POLL_MS, pauseMs);
-    return blocks ? Math.max(INTERVAL_MS_MIN, pauseMs) : 0;
+    return hasWaited ? 0 : Math.max(INTERVAL_MS_MIN, pauseMs);
   };
   end.addEventListener("abort", () => setOutdated(step, false));
   void poll(end, step, (error) => {

@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { integer, plural } from "./format.js";
 import { read } from "./live.js";
 import { href } from "./routes.js";
-import { isAnonymous, link, muted } from "./widgets.js";
+import { isAnonymous, muted } from "./widgets.js";
 
 /** @import { Reply } from "./api.js" */
 /** @import { Entry } from "./types.js" */
@@ -49,7 +49,7 @@ export async function findLocks(prefix, signal, pagesMax = Infinity) {
 
 /** @param {string[]} keys */
 export function keyLinks(keys) {
-  const links = keys.slice(0, KEYS_SHOWN_MAX).map((key) => link(href("key", key), key));
+  const links = keys.slice(0, KEYS_SHOWN_MAX).map((key) => h("a", { href: href("key", key), "data-key": key }, key));
   const more = keys.length - links.length;
   return h("span", { class: "tags" }, links, more > 0 && muted(`${integer(more)} more`));
 }

@@ -17,7 +17,7 @@ import { servicePage, servicesPage } from "./pages/services.js";
 import { sessionsPage } from "./pages/sessions.js";
 import { usagePage } from "./pages/usage.js";
 import { currentRoute, datacenter, href } from "./routes.js";
-import { Shell } from "./shell.js";
+import { LOGIN_TITLE, Shell } from "./shell.js";
 import { closeDialogs, empty, heading, link } from "./widgets.js";
 
 /** @import { Route } from "./routes.js" */
@@ -53,7 +53,7 @@ const mayLeave = () => !opened?.page.isDirty?.() || confirm("Discard your unsave
 
 // What was read with the former token goes. An edit waits for the next token, but outlives no log-out.
 onTokenChange(() => {
-  closeDialogs();
+  closeDialogs(LOGIN_TITLE);
   if (!token() || !opened?.page.isDirty?.()) open();
   refresh();
 });

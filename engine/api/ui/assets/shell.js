@@ -11,6 +11,7 @@ import { errorNotice, icon, notice, openDialog, pageLinks } from "./widgets.js";
 /** @import { Reply } from "./api.js" */
 /** @typedef {{AccessorID: string, Description: string, ModifyIndex: string}} Token */
 
+export const LOGIN_TITLE = "Log in";
 const PROBE_INTERVAL_MS = 2000;
 const PROBE_TIMEOUT_MS = 5000;
 /** The datacenters, and whether ACLs are enabled, are read at every so many probes. */
@@ -193,7 +194,7 @@ export class Shell {
       dialog.close();
       logIn(given, remember.checked);
     };
-    const dialog = openDialog("Log in", form);
+    const dialog = openDialog(LOGIN_TITLE, form);
   }
 }
 

@@ -3,7 +3,7 @@
 import { ApiError, acls, isDenied, isUnknownToken } from "./api.js";
 import { h, patch, svg } from "./dom.js";
 import { integer } from "./format.js";
-import { agent, follow, isCurrent, onCurrentChange, onRecovery, read } from "./live.js";
+import { agent, follow, isCurrent, onCurrentChange, pace } from "./live.js";
 import { token } from "./login.js";
 import { currentRoute, href, setParams } from "./routes.js";
 import * as texts from "./texts.js";
@@ -125,8 +125,9 @@ const releaseNotice = () => notice("warn", "Not available yet.", "This page need
 /**
  * Explains a failed request.
  * @param {unknown} error
+ * @param {string} [refused] the title for a write that the servers have refused
  */
-export function errorNotice(error) {
+export function errorNotice(error, refused) {
   if (!(error instanceof ApiError)) return notice("bad", "The dashboard failed.", String(error));
   if (error.isOutcomeUnknown) {
     const title = "The change may or may not have been made.";
@@ -141,7 +142,7 @@ export function errorNotice(error) {
     const remedy = token() ? "Your token lacks it." : "Log in with a token that has it.";
     return notice("warn", "Permission denied.", `This needs ${right}. ${remedy}`);
   }
-  return notice("bad", `The request failed with status ${error.status}.`, error.message);
+  return notice("bad", refused ?? `The request failed with status ${error.status}.`, error.message);
 }
 
 /**
@@ -163,7 +164,7 @@ export const isAnonymous = () => acls.enabled && ["", "anonymous"].includes(toke
 
 /** @param {boolean} isFiltered */
 function aclNotice(isFiltered) {
-  if (isFiltered) return notice("info", "Some results are hidden.", "Your token may not read them.");
+  if (isFiltered) return notice("info", "Some results may be hidden.", "This shows only what your token may read.");
   if (!isAnonymous()) return false;
   return notice("info", "You are not logged in.", "This shows only what the anonymous token may read.");
 }
@@ -175,7 +176,6 @@ export class Sources {
   #errors = new Map();
   /** @type {Map<string, boolean>} */
   #filtered = new Map();
-  #reading = new AbortController();
   #end;
 
   /** @param {AbortSignal} end aborts when the user leaves the page */
@@ -212,28 +212,23 @@ export class Sources {
   }
 
   /**
-   * Reads once, for a query that costs too much to repeat unasked, and again at the end of an outage. After a failure
-   * there are no data.
+   * Repeats a read that cannot block and can cost much. After a failure there are no data.
    * @template T
-   * @param {string} path
-   * @param {(reply: Reply<T> | undefined) => void} onReply
-   * @param {Options["query"]} query
+   * @param {(signal: AbortSignal) => Promise<Reply<T>>} load
+   * @param {(reply: Reply<T> | undefined) => void} show
    */
-  async read(path, onReply, query) {
-    this.#reading.abort();
-    this.#reading = new AbortController();
-    const signal = AbortSignal.any([this.#end, this.#reading.signal]);
-    onRecovery(signal, () => void this.read(path, onReply, query));
-    try {
-      /** @type {Reply<T>} */
-      const reply = await read(path, { query, signal });
+  poll(load, show) {
+    /** @param {AbortSignal} signal */
+    const step = async (signal) => {
+      const reply = await load(signal);
+      signal.throwIfAborted();
       patch(this.notices, aclNotice(reply.isFiltered));
-      onReply(reply);
-    } catch (error) {
-      if (signal.aborted) return;
-      patch(this.notices, needsNewerServers(error) ? releaseNotice() : errorNotice(error));
-      onReply(undefined);
-    }
+      show(reply);
+    };
+    pace(this.#end, step, (error) => {
+      patch(this.notices, needsNewerServers(error) ? releaseNotice() : readNotice(error));
+      show(undefined);
+    });
   }
 
   #render() {
@@ -262,7 +257,9 @@ export function table(columns, rows, keyOf) {
   const body = rows.map((row) =>
     h("tr", { "data-key": keyOf(row) }, columns.map((column) => h("td", { class: column.class }, column.cell(row)))),
   );
-  return h("div", { class: "card table" }, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
+  // With its key, a table keeps its rows when a notice appears before it.
+  const attributes = { class: "card table", "data-key": `table ${columns[0]?.title}` };
+  return h("div", attributes, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
 }
 
 /**
@@ -384,6 +381,26 @@ export function saveStatus({ pending, isDirty, isStored }) {
   return h("span", { class: "muted grow", role: "status" }, state);
 }
 
+/**
+ * A button of a notice. It never turns into another one under the focus or the pointer.
+ * @param {string} label
+ * @param {() => void} onclick
+ * @param {boolean} [isDangerous] whether it replaces or deletes what someone else has written
+ */
+export const choice = (label, onclick, isDangerous) =>
+  h("button", { type: "button", class: isDangerous && "danger", "data-key": label, onclick }, label);
+
+/**
+ * Says that a form without an edit is out of date, because the user is in one of its fields.
+ * @param {string} noun
+ * @param {() => void} show
+ * @param {Child[]} details
+ */
+export function newerNotice(noun, show, ...details) {
+  const choices = h("div", { class: "line" }, choice("Show the new version", show));
+  return notice("info", `The ${noun} has changed.`, "The form shows an earlier version. ", ...details, choices);
+}
+
 /** Stands in for a form with an edit, while the token may not read its object. */
 export const keptEditNotice = () =>
   notice("info", "Your edit is kept.", "Log in with another token to go on. Logging out discards it.");
@@ -401,9 +418,12 @@ export function openDialog(title, ...content) {
   return dialog;
 }
 
-/** Closes the dialogs, which are about a page that is gone. */
-export function closeDialogs() {
-  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+/**
+ * Closes the dialogs, which are about a page that is gone.
+ * @param {string} [kept] the title of one that stays
+ */
+export function closeDialogs(kept) {
+  for (const dialog of document.querySelectorAll("dialog")) if (dialog.ariaLabel !== kept) dialog.close();
 }
 
 /**
@@ -417,4 +437,27 @@ export function confirmAction(action, ...question) {
   const proceed = h("button", { class: "danger solid", onclick: () => dialog.close("confirmed") }, action);
   const dialog = openDialog(action, h("p", {}, question), h("div", { class: "controls" }, cancel, proceed));
   return new Promise((resolve) => dialog.addEventListener("close", () => resolve(dialog.returnValue === "confirmed")));
+}
+
+/**
+ * As `confirmAction`, for a question with facts that can change while the dialog is open.
+ * @param {AbortSignal} end
+ * @param {string} action
+ * @param {(signal: AbortSignal) => Promise<Child[]>} ask words the question, also if it cannot read the facts
+ * @param {() => void} onOpen
+ */
+export async function confirmLive(end, action, ask, onOpen) {
+  const question = h("span", {}, await ask(end));
+  onOpen();
+  if (end.aborted) return false;
+  const answered = new AbortController();
+  let steps = 0;
+  /** @param {AbortSignal} signal */
+  const step = async (signal) => {
+    if (steps++ === 0) return;
+    const parts = await ask(signal);
+    if (!signal.aborted) patch(question, parts);
+  };
+  pace(answered.signal, step, () => {});
+  return confirmAction(action, question).finally(() => answered.abort());
 }

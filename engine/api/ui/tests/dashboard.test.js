@@ -6,6 +6,8 @@ import { agentTests } from "./agents.js";
 import { launch, openDashboard } from "./browser.js";
 import { catalogTests } from "./catalog.js";
 import { clusterTests } from "./cluster.js";
+import { editTests, featureLevelTests } from "./edits.js";
+import { factTests } from "./facts.js";
 import { incidentTests, statusTests } from "./incidents.js";
 import { keyTests } from "./keys.js";
 import { outageTests } from "./outages.js";
@@ -31,6 +33,7 @@ describe("the dashboard", { concurrency: 2 }, () => {
   describe("on other agents", { concurrency: 1 }, () => {
     agentTests(world);
     statusTests(world);
+    featureLevelTests(world);
     describe("in an outage", () => outageTests(world));
   });
   describe("on three servers with ACLs", { concurrency: 1 }, () => {
@@ -39,6 +42,8 @@ describe("the dashboard", { concurrency: 2 }, () => {
     incidentTests(world);
     keyTests(world);
     accessTests(world);
+    editTests(world);
+    factTests(world);
     clusterTests(world);
   });
 });

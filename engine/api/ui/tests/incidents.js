@@ -153,7 +153,7 @@ export function incidentTests(world) {
 
     const { SecretID } = await createToken("deep", 'key_prefix "du/large/deep/" { policy = "read" }');
     const narrow = await world.open(test, "usage/du/", SecretID);
-    await shows(narrow, "main", "Some results are hidden");
+    await shows(narrow, "main", "Some results may be hidden");
     await shows(narrow, "tbody tr:only-child", "large/", /KiB1$/);
     await follow(narrow, "Open folder");
     await click(narrow, "Delete folder");

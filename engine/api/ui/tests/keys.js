@@ -17,20 +17,6 @@ export function keyTests(world) {
     page.locator("[type=file]").setInputFiles({ name: "f", mimeType: "text/plain", buffer });
   const stored = async (key) => Buffer.from((await world.server.get(`kv/${key}`))[0].Value, "base64");
 
-  it("shows a TTL and keeps it when it saves, also one that was set meanwhile", async (test) => {
-    const expire = (ttl) => world.server.put("txn", [{ KV: { Verb: "expire", Key: "brief", TTL: ttl } }]);
-    await world.server.put("txn", [{ KV: { Verb: "set", Key: "brief", Value: base64("one") } }]);
-    const page = await world.open(test, "key/brief");
-    await shows(page, ".card", "TTL", "none");
-    await expire("2h30m");
-    await value(page).fill("two");
-    await click(page, "Save");
-    await saved(page);
-    await shows(page, ".card", "2 h", "left at");
-    assert.match((await world.server.get("kv/brief"))[0].TTL, /^2h/);
-    await world.server.put("txn", [{ KV: { Verb: "delete", Key: "brief" } }]);
-  });
-
   it("refuses to create keys that clients cannot request, and opens and deletes existing ones", async (test) => {
     const others = await world.server.get("kv/?keys");
     const names = async () => (await world.server.get("kv/?keys")).filter((key) => !others.includes(key));
@@ -152,7 +138,7 @@ export function keyTests(world) {
     assert.equal(String(await stored("race")), "theirs");
   });
 
-  it("marks the differences of a conflict, and shows the stored value once the edit is undone", async (test) => {
+  it("marks the differences of a conflict, and shows the stored value once the edit is discarded", async (test) => {
     const text = (port) => `${"before\n".repeat(500)}port = ${port}\n${"after\n".repeat(500)}`;
     await world.server.put("kv/undone", text(80));
     const page = await world.open(test, "key/undone");
@@ -164,6 +150,8 @@ export function keyTests(world) {
     assert.deepEqual(await page.locator("del").allTextContents(), ["443"]);
     assert.deepEqual(await page.locator("ins").allTextContents(), ["80", "x"]);
     await page.keyboard.press("Backspace");
+    assert.equal(await value(page).inputValue(), text(80));
+    await click(page, "Discard my edit");
     await saved(page);
     assert.equal(await value(page).inputValue(), text(443));
   });

@@ -26,7 +26,7 @@ export function outageTests(world) {
   /** Presses a button, whose write the leader appends to its log and cannot commit. Then kills the followers. */
   const writeWithoutQuorum = async (page, button, followers) => {
     await page.route("**/v1/**", async (route) => {
-      if (route.request().method() === "PUT") await Promise.all(followers.map((follower) => follower.freeze()));
+      if (route.request().method() !== "GET") await Promise.all(followers.map((follower) => follower.freeze()));
       await route.continue();
     });
     await click(page, button);
@@ -104,7 +104,12 @@ export function outageTests(world) {
     await click(key, "Save");
     await status(key, /^Saved$/);
     assert.equal(await leader.text("GET", "kv/through?raw"), "second");
-    const page = await openDashboard(test, world.browser, client, "cluster");
+    const page = await openDashboard(test, world.browser, client, "policies?new=1");
+    await page.getByLabel("Name").fill("no spaces");
+    await click(page, "Create");
+    await shows(page, "[role=alert]", "Not saved");
+    await page.getByLabel("Name").fill("");
+    await go(page, "cluster");
     await shows(page, ".tile", "Failure tolerance1");
     await shows(page, "tbody tr", leader.name, "Leader");
     await shows(page, "[aria-label=Resources] tr", leader.name);

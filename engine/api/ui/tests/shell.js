@@ -41,7 +41,7 @@ export function shellTests(world) {
     await shows(page, "header", "Reader");
     await shows(page, ".notice", "'operator:read'", "Your token lacks it");
     await go(page, "keys");
-    await shows(page, "main", "open/", "Some results are hidden");
+    await shows(page, "main", "open/", "Some results may be hidden");
     assert.doesNotMatch(await page.locator("main").innerText(), /closed/);
 
     await go(page, "key/open/a");

@@ -2,6 +2,7 @@
 
 import { request } from "../api.js";
 import { h, patch } from "../dom.js";
+import { NEVER, lifetimeInput, readLifetime } from "../lifetime.js";
 import { icon, link, muted } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
@@ -39,6 +40,21 @@ export function textField(label, value, read, attributes = {}) {
 
 /**
  * @param {string} label
+ * @param {string | undefined} value in Go's notation
+ * @param {(lifetime: string) => object} read gets an empty text for no end
+ * @param {string} placeholder
+ * @returns {Field}
+ */
+export function lifetimeField(label, value, read, placeholder) {
+  const input = lifetimeInput(placeholder);
+  input.value = value ?? "";
+  const lifetime = () => readLifetime(input) ?? input.value;
+  const element = h("label", { class: "field" }, label, input);
+  return { element, read: () => read(lifetime() === NEVER ? "" : lifetime()) };
+}
+
+/**
+ * @param {string} label
  * @param {string[]} choices
  * @param {string | undefined} value
  * @param {(choice: string) => object} read
@@ -56,7 +72,7 @@ export function choiceField(label, choices, value, read, attributes = {}) {
  * The names in a list of the API, as suggestions. Without them, names can still be typed.
  * @param {string} path
  */
-export async function namesAt(path) {
+async function namesAt(path) {
   /** @type {Reply<{Name: string}[] | Record<string, unknown>> | null} */
   const reply = await request(path, { query: { stale: true } }).catch(() => null);
   const data = reply?.data ?? [];
@@ -66,12 +82,13 @@ export async function namesAt(path) {
 /**
  * Lets an input suggest names. Returns the element that holds them.
  * @param {Element} input
- * @param {Promise<string[]>} names
+ * @param {string} path of their list, which is read whenever the input gets the focus
  */
-export function suggest(input, names) {
+export function suggest(input, path) {
   const list = h("datalist", { id: `suggestions-${datalists++}` });
   input.setAttribute("list", list.id);
-  void names.then((all) => patch(list, all.map((value) => h("option", { value }))));
+  const load = async () => patch(list, (await namesAt(path)).map((value) => h("option", { value })));
+  input.addEventListener("focus", load);
   return list;
 }
 
@@ -82,7 +99,7 @@ export function suggest(input, names) {
  * @param {string} options.label
  * @param {T[] | null | undefined} options.items
  * @param {string[]} options.inputs their placeholders
- * @param {Promise<string[]>} [options.names] suggestions for the first input
+ * @param {string} [options.names] the path of the suggestions for the first input
  * @param {(first: string, second: string) => T} options.make
  * @param {(item: T) => string} options.textOf
  * @param {(item: T) => string | undefined} [options.hrefOf] the page of an item

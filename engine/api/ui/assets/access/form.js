@@ -1,24 +1,27 @@
 // Views, creates, edits and deletes one token, policy, role, auth method or binding rule.
 //
 // The API has no check-and-set for these objects, so a save first reads the object again, and stops if it has changed.
+// A change by someone else never replaces an unsaved edit, or the fields while one of them has the focus.
 
 import { ApiError, isDenied, pathOf, request } from "../api.js";
 import { differences } from "../diff.js";
-import { h, patch } from "../dom.js";
+import { h, hasFocusedField, patch } from "../dom.js";
 import { follow, isCurrent, onCurrentChange, refresh } from "../live.js";
 import { token } from "../login.js";
 import { href } from "../routes.js";
-import * as texts from "../texts.js";
 import { confirmAction, empty, errorNotice, heading, keptEditNotice, link, mono, notice } from "../widgets.js";
-import { readNotice, saveForm, saveStatus } from "../widgets.js";
+import { choice, newerNotice, readNotice, saveForm, saveStatus } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
 /** @import { AclObject } from "../types.js" */
 /** @import { Field } from "./fields.js" */
 /** @import { Kind } from "./kinds.js" */
 
+/** @param {Element | null} control */
+const hasText = (control) => control instanceof HTMLInputElement || control instanceof HTMLTextAreaElement;
+
 /**
- * Focuses the control of a new form that stands for `old`, or else its button Save.
+ * Focuses the control of a new form that stands for `old`, with the same selection, or else its button Save.
  * @param {HTMLElement} form
  * @param {Element} old
  */
@@ -28,7 +31,15 @@ function refocus(form, old) {
   const controls = [...form.querySelectorAll("input:enabled, select:enabled, textarea")];
   const next = controls.find((control) => labelOf(control) === labelOf(old)) ?? form.querySelector("button.primary");
   if (next instanceof HTMLElement) next.focus({ preventScroll: true });
+  if (!hasText(old) || !hasText(next) || next.value !== old.value) return;
+  next.setSelectionRange(old.selectionStart, old.selectionEnd, old.selectionDirection ?? undefined);
 }
+
+/**
+ * What tells the versions of an object apart. Its modify index stays when a linked object is renamed or deleted.
+ * @param {AclObject | null | undefined} object
+ */
+const versionOf = (object) => JSON.stringify([object?.ModifyIndex, object?.Policies ?? [], object?.Roles ?? []]);
 
 /**
  * The parts of an object that a form has, as a text to compare. What the server adds or leaves out is not in it.
@@ -66,8 +77,11 @@ export class ObjectView {
   #base;
   /** The fields' values for that version. */
   #unedited = "{}";
-  /** What the parts around the form were built from. */
-  #surrounded = "";
+  /** Whether the user has typed. The fields may have those values all the same. */
+  #hasTyped = false;
+  /** What the parts above and below the form were built from. */
+  #sources = { above: "", below: "" };
+  #belowEnd = new AbortController();
   /** The label of the write that is under way. */
   #pending = "";
   #hasFailed = false;
@@ -90,7 +104,10 @@ export class ObjectView {
     this.#identity = id ? undefined : kind.identify?.();
     const footer = h("div", { class: "stack footer" }, this.#outcome, this.#actions);
     const form = saveForm(() => void this.#save(this.#base), this.#conflict, this.#card, footer);
-    form.oninput = () => this.#show();
+    form.oninput = () => {
+      this.#hasTyped = true;
+      this.#show();
+    };
     this.#body.append(this.#above, form, this.#below);
     this.content = [this.#heading, this.#notices, this.#body];
     this.#showHeading(id || `New ${kind.noun}`);
@@ -104,7 +121,15 @@ export class ObjectView {
   }
 
   isDirty() {
+    return this.#isEdited() || (this.#hasTyped && this.#isBehind());
+  }
+
+  #isEdited() {
     return JSON.stringify(this.#validValues()) !== this.#unedited;
+  }
+
+  #isBehind() {
+    return this.#stored !== undefined && !this.#pending && versionOf(this.#stored) !== versionOf(this.#base);
   }
 
   /** Throws a `SyntaxError` for invalid JSON. */
@@ -138,10 +163,11 @@ export class ObjectView {
     follow(this.#end, pathOf(this.#endpoint, id), {}, onReply, (error) => {
       patch(this.#notices, readNotice(error), isDenied(error) && this.isDirty() && keptEditNotice());
       if (!isDenied(error)) return;
+      if (!this.isDirty()) this.#clear();
       this.#stored = undefined;
       this.#body.hidden = true;
       this.#showHeading(id);
-      this.#surround();
+      this.#show();
     });
   }
 
@@ -159,10 +185,20 @@ export class ObjectView {
     const focused = this.#card.contains(document.activeElement) ? document.activeElement : null;
     this.#base = object;
     this.#unconfirmed = undefined;
+    this.#hasTyped = false;
     this.#fields = this.#kind.fields(object ?? {}, !object);
     this.#unedited = JSON.stringify(this.#values());
     this.#card.replaceChildren(...this.#fields.map((field) => field.element));
     if (focused) refocus(this.#body, focused);
+  }
+
+  /** Removes the fields, and with them any edit. */
+  #clear() {
+    this.#base = undefined;
+    this.#fields = [];
+    this.#unedited = "{}";
+    this.#hasTyped = false;
+    this.#card.replaceChildren();
   }
 
   /**
@@ -172,7 +208,7 @@ export class ObjectView {
    */
   #adoptSaved(saved, sent) {
     this.#unedited = JSON.stringify(sent);
-    if (!this.isDirty()) this.#reset(saved);
+    if (!this.#isEdited()) this.#reset(saved);
     this.#base = this.#stored = saved;
     this.#unconfirmed = undefined;
     this.#report(false);
@@ -186,27 +222,33 @@ export class ObjectView {
 
   #show() {
     const stored = this.#stored;
-    const isBehind = () => stored !== undefined && !this.#pending && stored?.ModifyIndex !== this.#base?.ModifyIndex;
-    if (stored && isBehind() && !this.isDirty()) this.#reset(stored);
+    if (!hasFocusedField(this.#card) && !this.isDirty()) {
+      this.#hasTyped = false;
+      if (stored && this.#isBehind()) this.#reset(stored);
+    }
     if (stored === null && !this.isDirty()) {
       this.#body.hidden = true;
       patch(this.#notices, empty(`This ${this.#kind.noun} ${isCurrent() ? "does not exist" : "was not found"}.`));
     }
     if (stored) this.#showHeading(this.#kind.nameOf(stored));
-    patch(this.#conflict, isBehind() && this.#conflictNotice(stored));
+    patch(this.#conflict, this.#isBehind() && this.#conflictNotice(stored));
     this.#surround();
     this.#showActions();
   }
 
-  /** Builds the parts around the form anew if what they show may no longer hold. */
+  /** Builds a part around the form anew only if what it shows may no longer hold, because it has the user's input. */
   #surround() {
-    const { above, below } = this.#kind;
+    const { above, below, idOf } = this.#kind;
     const stored = this.#stored;
-    const source = JSON.stringify([stored, token(), isCurrent()]);
-    if (source === this.#surrounded) return;
-    this.#surrounded = source;
-    this.#above.replaceChildren(...(stored && above ? [above(stored)] : []));
-    this.#below.replaceChildren(...(stored && below ? [below(stored)] : []));
+    const before = this.#sources;
+    const object = stored ? JSON.stringify([idOf(stored), stored.Name]) : "";
+    this.#sources = { above: JSON.stringify([object, stored?.SecretID, token(), isCurrent()]), below: object };
+    if (this.#sources.above !== before.above) this.#above.replaceChildren(...(stored && above ? [above(stored)] : []));
+    if (this.#sources.below === before.below) return;
+    this.#belowEnd.abort();
+    this.#belowEnd = new AbortController();
+    const end = AbortSignal.any([this.#end, this.#belowEnd.signal]);
+    this.#below.replaceChildren(...(stored && below ? [below(stored, end)] : []));
   }
 
   #showActions() {
@@ -214,11 +256,12 @@ export class ObjectView {
     const pending = this.#pending;
     const isDirty = this.isDirty();
     const isIdle = pending !== "" || (base !== undefined && !isDirty);
+    const isStored = Boolean(this.#stored) && !this.#hasFailed && !this.#isBehind();
     patch(
       this.#actions,
       h("button", { class: "primary", "aria-disabled": String(isIdle) }, base ? "Save" : "Create"),
       !base && h("a", { class: "button", href: href(this.#kind.page) }, "Cancel"),
-      saveStatus({ pending, isDirty: isDirty && Boolean(base), isStored: Boolean(this.#stored) && !this.#hasFailed }),
+      saveStatus({ pending, isDirty: isDirty && Boolean(base), isStored }),
       base && h("button", { type: "button", class: "danger", onclick: () => void this.#delete(base) }, "Delete"),
     );
   }
@@ -232,12 +275,9 @@ export class ObjectView {
       this.#report(false);
       this.#show();
     };
-    const choices = h(
-      "div",
-      { class: "line" },
-      h("button", { type: "button", class: "danger", onclick: () => void this.#save(stored) }, "Save my version"),
-      h("button", { type: "button", onclick: discard }, "Discard my edit"),
-    );
+    if (!this.isDirty()) return newerNotice(noun, discard);
+    const overwrite = choice("Save my version", () => void this.#save(stored), true);
+    const choices = h("div", { class: "line", "data-key": "choices" }, overwrite, choice("Discard my edit", discard));
     const values = this.#validValues();
     const marked = values && differences(comparable(stored, values), comparable(values, values));
     return notice("warn", `The ${noun} was changed while you edited it.`, marked, choices);
@@ -262,7 +302,7 @@ export class ObjectView {
     const values = this.#values();
     const id = this.#kind.idOf(replaced);
     this.#stored = await this.#read(id);
-    if (this.#stored?.ModifyIndex !== replaced.ModifyIndex) {
+    if (versionOf(this.#stored) !== versionOf(replaced)) {
       return this.#report(notice("bad", "Not saved.", `Someone else changed the ${this.#kind.noun} first.`));
     }
     const body = JSON.stringify({ ...values, ExpirationTime: replaced.ExpirationTime });
@@ -312,13 +352,13 @@ export class ObjectView {
   async #delete(object) {
     const { page, noun, idOf, nameOf, loss } = this.#kind;
     if (!(await confirmAction(`Delete ${noun}`, "Delete ", mono(nameOf(object)), `? ${loss}`))) return;
-    await this.#write("Deleting…", async () => {
+    const remove = async () => {
       await request(pathOf(this.#endpoint, idOf(object)), { method: "DELETE" });
-      this.#fields = [];
-      this.#unedited = "{}";
+      this.#clear();
       this.#stored = null;
       if (!this.#end.aborted) location.replace(href(page));
-    });
+    };
+    await this.#write("Deleting…", remove, (error) => errorNotice(error, "Not deleted."));
   }
 
   /**
@@ -326,7 +366,7 @@ export class ObjectView {
    * @param {() => Promise<void>} write
    * @param {(error: unknown) => Node} explain
    */
-  async #write(label, write, explain = errorNotice) {
+  async #write(label, write, explain) {
     if (this.#pending) return;
     this.#pending = label;
     this.#showActions();
@@ -344,12 +384,9 @@ export class ObjectView {
 
   /** @param {unknown} error */
   #saveFailure(error) {
-    // Status 500 also refuses an invalid object. Only the server's words tell that from a client agent's lost server.
-    const mayBeInvalid = error instanceof ApiError && [400, 409, 500].includes(error.status);
-    if (!mayBeInvalid && !(error instanceof SyntaxError)) return errorNotice(error);
-    if (error.message.startsWith(texts.APPLY_FAILED)) return errorNotice(error);
+    if (!(error instanceof ApiError || error instanceof SyntaxError)) return errorNotice(error);
     const line = this.#fields.map((field) => field.point?.(error)).find(Boolean);
-    const title = error instanceof ApiError && error.isOutcomeUnknown ? "The save was not confirmed." : "Not saved.";
-    return notice("bad", line ? `Error in line ${line}.` : title, error.message);
+    if (line) return notice("bad", `Error in line ${line}.`, error.message);
+    return error instanceof ApiError ? errorNotice(error, "Not saved.") : notice("bad", "Not saved.", error.message);
   }
 }

@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import { goDuration } from "../format.js";
 import { href } from "../routes.js";
 import { link, mono, muted, tags } from "../widgets.js";
-import { choiceField, codeField, itemsField, namesAt, suggest, textField, words } from "./fields.js";
+import { choiceField, codeField, itemsField, lifetimeField, suggest, textField, words } from "./fields.js";
 import { expiry, explainCard, newAccessorId, tokenFacts } from "./token.js";
 
 /** @import { AclObject, Identity, Link, TemplatedPolicy } from "../types.js" */
@@ -24,7 +24,7 @@ import { expiry, explainCard, newAccessorId, tokenFacts } from "./token.js";
  * @property {() => AclObject} [identify] chooses the ID of a new object, so that a repeated request makes no second one
  * @property {string} loss what its deletion causes
  * @property {(object: AclObject) => Node} [above] what is shown above the form of a stored object
- * @property {(object: AclObject) => Node} [below]
+ * @property {(object: AclObject, end: AbortSignal) => Node} [below] `end` aborts when it is removed
  */
 
 const RULES_HINT = 'HCL or JSON, such as key_prefix "app/" { policy = "read" }';
@@ -60,7 +60,7 @@ const linksField = (label, placeholder, object) =>
     label,
     items: object[label],
     inputs: [placeholder],
-    names: namesAt(`acl/${label.toLowerCase()}`),
+    names: `acl/${label.toLowerCase()}`,
     make: (Name) => /** @type {Link} */ ({ Name }),
     textOf: ({ Name }) => Name,
     hrefOf: ({ ID }) => ID && href(label.toLowerCase(), ID),
@@ -89,7 +89,7 @@ const identityFields = (object) => [
     label: "Templated policies",
     items: object.TemplatedPolicies,
     inputs: ["Template", "Its variable"],
-    names: namesAt("acl/templated-policies"),
+    names: "acl/templated-policies",
     make: (TemplateName, name) => ({ TemplateName, TemplateVariables: name ? { name } : undefined }),
     textOf: templatedText,
     read: (TemplatedPolicies) => ({ TemplatedPolicies }),
@@ -128,7 +128,7 @@ function methodField(rule) {
   const attributes = { required: true, disabled: Boolean(rule.ID) };
   const field = textField("Auth method", rule.AuthMethod, (AuthMethod) => ({ AuthMethod }), attributes);
   const input = field.element.querySelector("input");
-  if (input) field.element.append(suggest(input, namesAt("acl/auth-methods")));
+  if (input) field.element.append(suggest(input, "acl/auth-methods"));
   return field;
 }
 
@@ -160,9 +160,7 @@ export const KINDS = [
       linksField("Policies", "Policy name", token),
       linksField("Roles", "Role name", token),
       ...identityFields(token),
-      ...(isNew
-        ? [textField("Expires after", "", (ExpirationTTL) => ({ ExpirationTTL }), { placeholder: "never, or 24h" })]
-        : []),
+      ...(isNew ? [lifetimeField("Expires after", "", (ExpirationTTL) => ({ ExpirationTTL }), "never, or 7d")] : []),
     ],
     identify: () => ({ AccessorID: newAccessorId() }),
     loss: "Requests with its secret fail from then on.",
@@ -183,7 +181,7 @@ export const KINDS = [
       nameField(policy),
       descriptionField(policy),
       textField("Datacenters", policy.Datacenters?.join(", "), (text) => ({ Datacenters: words(text) }), {
-        placeholder: "all",
+        placeholder: "empty for all",
       }),
       codeField("Rules", policy.Rules ?? "", (Rules) => ({ Rules }), ruleLine, RULES_HINT),
     ],
@@ -232,9 +230,7 @@ export const KINDS = [
       choiceField("Type", ["jwt"], method.Type, (Type) => ({ Type }), { disabled: !isNew }),
       textField("Display name", method.DisplayName, (DisplayName) => ({ DisplayName })),
       descriptionField(method),
-      textField("Token lifetime", method.MaxTokenTTL, (MaxTokenTTL) => ({ MaxTokenTTL }), {
-        placeholder: "until logout, or 1h",
-      }),
+      lifetimeField("Token lifetime", method.MaxTokenTTL, (MaxTokenTTL) => ({ MaxTokenTTL }), "until logout, or 1h"),
       choiceField("Token scope", ["local", "global"], method.TokenLocality, (TokenLocality) => ({ TokenLocality })),
       codeField(
         "Config",
@@ -261,7 +257,10 @@ export const KINDS = [
     fields: (rule) => [
       methodField(rule),
       descriptionField(rule),
-      textField("Selector", rule.Selector, (Selector) => ({ Selector }), { class: "mono", placeholder: "every login" }),
+      textField("Selector", rule.Selector, (Selector) => ({ Selector }), {
+        class: "mono",
+        placeholder: "empty for every login",
+      }),
       choiceField("Bind type", ["service", "node", "role", "policy", "templated-policy"], rule.BindType, (type) => ({
         BindType: type,
       })),

@@ -3,7 +3,7 @@
 import { pathOf, request } from "../api.js";
 import { h, patch } from "../dom.js";
 import { dateTime, integer } from "../format.js";
-import { isCurrent } from "../live.js";
+import { isCurrent, pace } from "../live.js";
 import { href } from "../routes.js";
 import { badge, errorNotice, facts, isAnonymous, link, mono, muted } from "../widgets.js";
 
@@ -76,8 +76,12 @@ function secret({ AccessorID = "", SecretID }) {
   return element;
 }
 
-/** @param {AclObject} token */
-export function explainCard({ AccessorID }) {
+/**
+ * Asks what a token may do. The answer is renewed until the question changes.
+ * @param {AclObject} token
+ * @param {AbortSignal} end
+ */
+export function explainCard({ AccessorID }, end) {
   const options = [...NAMED, ...UNNAMED].map((word) => h("option", {}, word));
   const resource = h("select", { "aria-label": "Resource" }, options);
   const name = h("input", { class: "mono grow", "aria-label": "Key or name", placeholder: "Key or name" });
@@ -89,25 +93,26 @@ export function explainCard({ AccessorID }) {
     name.disabled = UNNAMED.includes(resource.value);
     patch(answer);
   };
-  form.onsubmit = async (event) => {
+  /** @param {AbortSignal} signal */
+  const check = async (signal) => {
+    /** @type {Explain} */
+    const explain = async (query) => {
+      /** @type {Reply<Explanation>} */
+      const { data } = await request(`acl/token/${AccessorID}/explain`, { query, signal });
+      return data;
+    };
+    const decision = await explain({ resource: resource.value, name: name.value });
+    const isReadableService = decision?.Resource === "service" && decision.Allowed.read;
+    const nodes = isReadableService ? await nodesOf(name.value, explain, signal) : undefined;
+    signal.throwIfAborted();
+    patch(answer, decision ? explanation(decision, nodes) : []);
+  };
+  form.onsubmit = (event) => {
     event.preventDefault();
     asking.abort();
-    const { signal } = (asking = new AbortController());
-    try {
-      patch(answer, muted("Checking…"));
-      /** @type {Explain} */
-      const explain = async (query) => {
-        /** @type {Reply<Explanation>} */
-        const { data } = await request(`acl/token/${AccessorID}/explain`, { query, signal });
-        return data;
-      };
-      const decision = await explain({ resource: resource.value, name: name.value });
-      const isReadableService = decision?.Resource === "service" && decision.Allowed.read;
-      const nodes = isReadableService ? await nodesOf(name.value, explain, signal) : undefined;
-      patch(answer, decision ? explanation(decision, nodes) : []);
-    } catch (error) {
-      if (!signal.aborted) patch(answer, errorNotice(error));
-    }
+    asking = new AbortController();
+    patch(answer, muted("Checking…"));
+    pace(AbortSignal.any([end, asking.signal]), check, (error) => patch(answer, errorNotice(error)));
   };
   return h("section", { class: "card padded stack" }, h("h2", {}, "What may this token do?"), form, answer);
 }

@@ -4,6 +4,7 @@ import { h, patch } from "../dom.js";
 import { dateTime, integer } from "../format.js";
 import { ARCHIVE_NOTE, restoreCommand } from "../restore.js";
 import { href } from "../routes.js";
+import * as texts from "../texts.js";
 import { List, Sources, badge, heading, link, muted, table, unreachableNotice } from "../widgets.js";
 import { clusterTabs } from "./cluster.js";
 
@@ -26,7 +27,10 @@ const KINDS = {
 };
 
 /** @type {(event: ClusterEvent) => [Tone, string]} */
-const kindOf = ({ Kind }) => KINDS[Kind] ?? ["neutral", Kind];
+function kindOf({ Kind, Message }) {
+  const [tone, label] = KINDS[Kind] ?? ["neutral", Kind];
+  return [Kind === "quorum" && Message.endsWith(texts.QUORUM_AGAIN) ? "good" : tone, label];
+}
 
 /** @param {ClusterEvent} event */
 function undo({ Prefix, PrefixTruncated }) {

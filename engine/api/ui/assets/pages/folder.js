@@ -9,7 +9,7 @@ import { follow, read } from "../live.js";
 import { affectedLocks, findLocks } from "../locks.js";
 import { onTokenChange } from "../login.js";
 import { href, setParams } from "../routes.js";
-import { Sources, confirmAction, empty, errorNotice, heading, icon, link, mono } from "../widgets.js";
+import { Sources, confirmLive, empty, errorNotice, heading, icon, link, mono } from "../widgets.js";
 import { buttonLink, isAnonymous, muted, notice, searchField, table } from "../widgets.js";
 import { rememberKeys } from "./deleted.js";
 
@@ -56,20 +56,27 @@ export function folderPage(end, folder, after) {
     if (isCounting) return;
     isCounting = true;
     patch(outcome, muted("Counting the keys…"));
-    const pendingLocks = findLocks(folder, end).catch(() => undefined);
-    const [question, locks] = await Promise.all([deleteQuestion(folder, end), pendingLocks]);
+    /** @type {string[] | undefined} */
+    let keys;
+    /** @param {AbortSignal} signal */
+    const ask = async (signal) => {
+      const pendingLocks = findLocks(folder, signal).catch(() => undefined);
+      const [question, locks] = await Promise.all([deleteQuestion(folder, signal), pendingLocks]);
+      if (!signal.aborted) keys = locks?.keys;
+      return [...question, " ", ...affectedLocks(locks)];
+    };
+    const isConfirmed = await confirmLive(end, "Delete folder", ask, () => patch(outcome));
     isCounting = false;
-    patch(outcome);
-    if (end.aborted || !(await confirmAction("Delete folder", ...question, " ", ...affectedLocks(locks)))) return;
+    if (!isConfirmed) return;
     try {
       await request(pathOf("kv", folder), { method: "DELETE", query: { recurse: true } });
       if (end.aborted) return;
-      if (locks) rememberKeys(folder, locks.keys);
+      if (keys) rememberKeys(folder, keys);
       const history = link(href("deleted", folder), "History of its keys");
       deletion = notice("info", "Deleted", mono(folder), ". ", history);
       location.hash = href("keys", parentOf(folder));
     } catch (error) {
-      patch(outcome, errorNotice(error));
+      patch(outcome, errorNotice(error, "Not deleted."));
     }
   };
   const remove = folder.endsWith("/") && h("button", { class: "danger", onclick: deleteFolder }, "Delete folder");
@@ -149,7 +156,13 @@ function listNames(end, body, page) {
     return showDetails(signal);
   });
   // A listing of names does not wake for a new value or lock. This one does; the other reports the failures.
-  follow(end, path, { recurse: true, limit: "1" }, (_, signal) => showDetails(signal), () => {});
+  let detailed = "";
+  /** @type {(reply: Reply<unknown>, signal: AbortSignal) => Promise<void>} */
+  const onChange = async ({ index }, signal) => {
+    if (index !== detailed) await showDetails(signal);
+    detailed = index;
+  };
+  follow(end, path, { recurse: true, limit: "1" }, onChange, () => {});
 }
 
 /**

@@ -3,6 +3,7 @@
 import { h, patch } from "../dom.js";
 import { integer } from "../format.js";
 import { asText, breadcrumbs } from "../kv.js";
+import { read } from "../live.js";
 import { restoreCommand } from "../restore.js";
 import { href } from "../routes.js";
 import { Sources, badge, buttonLink, empty, heading, mono, muted, notice, table } from "../widgets.js";
@@ -60,9 +61,9 @@ export function historyPage(end, key, from) {
   const body = h("div", { class: "stack" });
   /** @param {Reply<KeyHistory> | undefined} reply */
   const show = (reply) => patch(body, reply?.data && [changeTable(reply.data), footer(key, reply.data)]);
-  const read = () => void sources.read("operator/kv/history", show, { key, from, limit: String(CHANGES_PER_PAGE) });
-  read();
-  const newest = from ? buttonLink(href("history", key), "Newest changes") : h("button", { onclick: read }, "Refresh");
+  const query = { key, from, limit: String(CHANGES_PER_PAGE) };
+  sources.poll((signal) => read("operator/kv/history", { query, signal }), show);
+  const newest = from !== "" && buttonLink(href("history", key), "Newest changes");
   const title = [...breadcrumbs(key), h("span", { class: "path" }, "History")];
   const top = heading(title, newest, buttonLink(href("key", key), "Open key"));
   return { title: `History of ${key}`, content: [top, sources.notices, body] };
@@ -72,7 +73,9 @@ export function historyPage(end, key, from) {
 function changeTable({ Changes, Earlier }) {
   const rows = Earlier?.State === "present" ? [...Changes, { ...Earlier, Op: "earlier" }] : Changes;
   // A transaction can change a key twice at one index.
-  return rows.length > 0 ? table(COLUMNS, rows, (row) => String(rows.indexOf(row))) : empty("No change is recorded.");
+  /** @type {(row: Change) => string} */
+  const keyOf = (row) => `${row.Index} ${rows.filter(({ Index }) => Index === row.Index).indexOf(row)}`;
+  return rows.length > 0 ? table(COLUMNS, rows, keyOf) : empty("No change is recorded.");
 }
 
 /**

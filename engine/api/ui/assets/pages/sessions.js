@@ -6,7 +6,7 @@ import { byName, duration, goDuration, integer } from "../format.js";
 import { isCurrent, refresh } from "../live.js";
 import { affectedLocks, findLocks, keyLinks } from "../locks.js";
 import { href } from "../routes.js";
-import { List, Sources, confirmAction, errorNotice, heading, link, mono, muted, table } from "../widgets.js";
+import { List, Sources, confirmLive, errorNotice, heading, link, mono, muted, table } from "../widgets.js";
 import { tabs, tags } from "../widgets.js";
 
 /** @import { Reply } from "../api.js" */
@@ -74,17 +74,20 @@ export function sessionsPage(end) {
     if (isSearching) return;
     isSearching = true;
     patch(outcome, muted("Searching for its locks…"));
-    const held = affectedLocks(await findLocks("", end).catch(() => undefined), session.ID);
-    isSearching = false;
-    patch(outcome);
     const effect = session.Behavior === "delete" ? "The keys that it locks are deleted." : "Its locks are released.";
-    const question = ["Destroy ", mono(session.Name || session.ID), `? ${effect} `, ...held];
-    if (end.aborted || !(await confirmAction("Destroy session", ...question))) return;
+    /** @param {AbortSignal} signal */
+    const ask = async (signal) => {
+      const held = affectedLocks(await findLocks("", signal).catch(() => undefined), session.ID);
+      return ["Destroy ", mono(session.Name || session.ID), `? ${effect} `, ...held];
+    };
+    const isConfirmed = await confirmLive(end, "Destroy session", ask, () => patch(outcome));
+    isSearching = false;
+    if (!isConfirmed) return;
     try {
       await request(`session/destroy/${session.ID}`, { method: "PUT" });
       patch(outcome);
     } catch (error) {
-      patch(outcome, errorNotice(error));
+      patch(outcome, errorNotice(error, "Not destroyed."));
     }
   };
 

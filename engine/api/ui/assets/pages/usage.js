@@ -3,6 +3,7 @@
 import { h, patch } from "../dom.js";
 import { integer, plural, size } from "../format.js";
 import { breadcrumbs } from "../kv.js";
+import { read, refresh } from "../live.js";
 import { href } from "../routes.js";
 import { Sources, buttonLink, empty, facts, heading, icon, link, muted, table } from "../widgets.js";
 
@@ -21,9 +22,8 @@ export function usagePage(end, folder) {
   const body = h("div", { class: "stack" }, empty("Counting…"));
   /** @param {Reply<Usage> | undefined} reply */
   const show = (reply) => patch(body, reply?.data && report(folder, reply.data));
-  const read = () => void sources.read("operator/kv/usage", show, { prefix: folder });
-  read();
-  const controls = [h("button", { onclick: read }, "Refresh"), buttonLink(href("keys", folder), "Open folder")];
+  sources.poll((signal) => read("operator/kv/usage", { query: { prefix: folder }, signal }), show);
+  const controls = [h("button", { onclick: refresh }, "Refresh"), buttonLink(href("keys", folder), "Open folder")];
   const top = heading(breadcrumbs(folder, "usage", "Usage"), ...controls);
   const scope = muted(
     "Only keys are counted. The catalog, sessions, ACLs and tombstones take memory too: the ",
