@@ -217,7 +217,7 @@ func ExampleClient_Append() {
 			break
 		}
 		head := page.Entries[0]
-		_, err = client.Txn(ctx, curia.OpCheck(head.Key, head.ModifyIndex), curia.OpDelete(head.Key))
+		_, err = client.Txn(ctx, curia.OpTake(head.Key, head.ModifyIndex))
 		if err == nil {
 			fmt.Printf("%s\n", head.Value)
 		} else if !errors.Is(err, curia.ErrConflict) { // else another worker was faster

@@ -11,6 +11,8 @@ type Op struct {
 	op    wire.Op
 	err   error  // of an invalid argument, for the transaction to report
 	lease *lease // whose end fails the operation, or nil
+
+	deletes bool // whether a deletion of the key follows, as in [OpTake]
 }
 
 // OpGet reads a key, and fails if the key does not exist.
@@ -79,7 +81,7 @@ func OpDelete(key string) Op {
 
 // OpDeleteCAS removes a key, and fails with [ErrConflict] if the key exists
 // with another ModifyIndex. It succeeds if the key is missing, so to claim a
-// key, use [OpCheck] and [OpDelete].
+// key, use [OpTake].
 func OpDeleteCAS(key string, index uint64) Op {
 	return Op{op: wire.Op{Verb: wire.VerbDeleteCAS, Key: key, Index: index}}
 }

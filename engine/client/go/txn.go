@@ -198,10 +198,15 @@ func (c *Client) txn(ctx context.Context, ops []Op) (wire.Reply, error) {
 	if err := lostLease(ops); err != nil && c.pool.ctx.Err() == nil {
 		return wire.Reply{}, err
 	}
+	origins := addDeletions(&req, ops)
+	if len(origins) > wire.TxnOpsMax {
+		return wire.Reply{}, classified(ErrTooLarge, "it has %d operations, with two for each OpTake; the limit is %d", len(origins), wire.TxnOpsMax)
+	}
 	res, err := c.do(ctx, &req, c.clusterOf(ops...))
 	if err != nil {
 		return res, err
 	}
+	foldDeletions(&res, origins)
 	if err := txnFailure(res, ops); err != nil || req.IsWrite() {
 		return res, err
 	}

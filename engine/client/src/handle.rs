@@ -274,9 +274,16 @@ impl Client {
         self.remove(KvVerb::Delete, key, Index(0)).await
     }
 
-    /// Removes a key if its modify index is `index`.
+    /// Removes a key unless it has another modify index than `index`. That is ok for a missing key too, so claim a key
+    /// with [`Self::take`].
     pub async fn delete_cas(&self, key: &[u8], index: Index) -> Result<Written, ClientError> {
         self.remove(KvVerb::DeleteCas, key, index).await
+    }
+
+    /// Removes a key if it exists with the modify index `index`. Of several callers, one gets [`Written::ok`].
+    pub async fn take(&self, key: &[u8], index: Index) -> Result<Written, ClientError> {
+        let take = requests::take(key, index, &self.placement())?;
+        requests::taken(self.request(&take).await?)
     }
 
     /// Removes every key that begins with `prefix`, which must not be empty.

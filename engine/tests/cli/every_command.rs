@@ -58,6 +58,7 @@ const ROWS: &[Row] = &[
     ("kv expire app/a 0", 0, "Changed the TTL of: app/a"),
     ("kv add -min=-5 count -2", 0, "-2"),
     ("kv append jobs/ one", 0, "jobs/0000"),
+    ("kv take -modify-index=1 jobs/gone", 1, "it is gone"),
     ("kv watch -cursor=7 app/a", 1, "not the cursor of a watch"),
     ("kv history app/a", 0, "\"one\""),
     ("kv usage", 0, "app/"),

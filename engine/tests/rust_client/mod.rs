@@ -9,6 +9,7 @@ mod mock;
 mod outages;
 mod ranges;
 mod registrations;
+mod take;
 mod warnings;
 mod watches;
 

@@ -5,9 +5,9 @@
 
 use bytes::{Bytes, BytesMut};
 use curia_wire::{
-    ClusterStatus, Command, Frame, FrameKind, Index, KvCommand, KvRange, KvRow, KvVerb, Placement,
-    Query, QueryBody, ReadMode, Reply, ReplyBody, RequestId, ShardId, Token, Wait,
-    encode_propose_frame, limits, texts,
+    ClusterStatus, Command, Failure, FailureKind, Frame, FrameKind, Index, KvCommand, KvRange,
+    KvRow, KvVerb, Placement, Query, QueryBody, ReadMode, Reply, ReplyBody, RequestId, ShardId,
+    Token, TxnOp, TxnOps, TxnVerb, Wait, encode_propose_frame, limits, texts,
 };
 
 use crate::ClientError;
@@ -235,6 +235,29 @@ pub fn delete(verb: KvVerb, key: &[u8], index: Index) -> KvCommand<'_> {
         index: index.0,
         session: &[],
     }
+}
+
+/// Builds the transaction that deletes a key only if it exists with this modify index.
+pub fn take(key: &[u8], index: Index, placement: &Placement) -> Result<Encoded<true>, ClientError> {
+    let shard = Write::new(delete(KvVerb::Delete, key, index), placement)?.shard;
+    let check = TxnOp {
+        index: index.0,
+        ..TxnOp::new(TxnVerb::CheckIndex, key)
+    };
+    let ops = [check, TxnOp::new(TxnVerb::Kv(KvVerb::Delete), key)];
+    Encoded::command(shard, Command::Txn(TxnOps::new(&ops)).encode())
+}
+
+/// The result of [`take`]. A denial is an error, or it would look as if another caller had been first.
+pub fn taken(reply: Reply) -> Result<Written, ClientError> {
+    // A denied transaction has not reached the state, and so has no index.
+    if let ReplyBody::Txn(result) = &reply.body
+        && let Some(error) = result.errors.first()
+        && reply.index == Index(0)
+    {
+        return Err(Failure::new(FailureKind::Forbidden, &*error.what).into());
+    }
+    written(reply)
 }
 
 /// Refuses the empty prefix for a recursive delete, because it is most likely a variable that was never set.

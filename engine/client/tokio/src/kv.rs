@@ -75,7 +75,8 @@ impl Client {
             .await
     }
 
-    /// Deletes a key if its modify index is `index`. [`Written::ok`] says whether the key is gone.
+    /// Deletes a key if its modify index is `index`. [`Written::ok`] says whether the key is gone, which a missing key
+    /// is too. So claim a key with [`Self::take`].
     pub async fn delete_cas(&self, key: impl AsRef<[u8]>, index: Index) -> Result<Written> {
         self.write(requests::delete(KvVerb::DeleteCas, key.as_ref(), index))
             .await

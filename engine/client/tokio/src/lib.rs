@@ -77,6 +77,7 @@ mod session;
 mod socket;
 mod stream;
 mod supervisor;
+mod take;
 mod targets;
 mod txn;
 mod warnings;

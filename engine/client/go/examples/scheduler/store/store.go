@@ -45,15 +45,13 @@ func (s Store) Claim(ctx context.Context, worker *curia.Lock, name string) (curi
 		return found[0], nil
 	}
 	head := found[1]
-	result, err := s.Do(ctx, worker.Guard(), curia.OpCheck(head.Key, head.ModifyIndex),
-		curia.OpDelete(head.Key), curia.OpCAS(Claims+name, head.Value, 0))
+	result, err := s.Do(ctx, worker.Guard(), curia.OpTake(head.Key, head.ModifyIndex), curia.OpCAS(Claims+name, head.Value, 0))
 	return curia.Entry{Key: Claims + name, Value: head.Value, ModifyIndex: result.Index}, err
 }
 
 // Finish stores a job's result. It fails with [curia.ErrConflict] if the claim has ended.
 func (s Store) Finish(ctx context.Context, claim curia.Entry, result []byte) error {
-	_, err := s.Txn(ctx, curia.OpCheck(claim.Key, claim.ModifyIndex),
-		curia.OpDelete(claim.Key), curia.OpAppend("scheduler/done/", result))
+	_, err := s.Txn(ctx, curia.OpTake(claim.Key, claim.ModifyIndex), curia.OpAppend("scheduler/done/", result))
 	return err
 }
 
@@ -61,8 +59,7 @@ func (s Store) Finish(ctx context.Context, claim curia.Entry, result []byte) err
 func (s Store) Control(ctx context.Context, controller *curia.Lock, status string, abandoned []curia.Entry) error {
 	ops := []curia.Op{controller.Guard(), curia.OpPut(Status, []byte(status))}
 	for _, claim := range abandoned {
-		ops = append(ops, curia.OpCheck(claim.Key, claim.ModifyIndex),
-			curia.OpDelete(claim.Key), curia.OpAppend(Queue, claim.Value))
+		ops = append(ops, curia.OpTake(claim.Key, claim.ModifyIndex), curia.OpAppend(Queue, claim.Value))
 	}
 	_, err := s.Txn(ctx, ops...)
 	return err

@@ -15,6 +15,7 @@ mod range;
 mod restore;
 mod shard;
 mod slips;
+mod take;
 mod usage;
 mod watch;
 
@@ -36,6 +37,7 @@ pub(crate) enum KvCommand {
     Expire(expire::KvExpire),
     Add(add::KvAdd),
     Append(append::KvAppend),
+    Take(take::KvTake),
     Watch(watch::KvWatch),
     History(history::KvHistory),
     Usage(usage::KvUsage),
@@ -53,6 +55,7 @@ pub(crate) fn run(command: &KvCommand) -> Result<(), CliError> {
         KvCommand::Expire(flags) => expire::run(flags),
         KvCommand::Add(flags) => add::run(flags),
         KvCommand::Append(flags) => append::run(flags),
+        KvCommand::Take(flags) => take::run(flags),
         KvCommand::Watch(flags) => watch::run(flags),
         KvCommand::History(flags) => history::run(flags),
         KvCommand::Usage(flags) => usage::run(flags),
