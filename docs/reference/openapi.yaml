@@ -1625,6 +1625,8 @@ paths:
       responses:
         '200':
           description: '`IP:PORT` of its server port; empty if no leader is known.'
+          headers:
+            X-Curia-Affiliation: {schema: {type: string}, description: 'The cluster and its recovery epoch, by which a command with several addresses keeps to one cluster.'}
           content: {application/json: {schema: {type: string}}}
 
   /v1/status/peers:

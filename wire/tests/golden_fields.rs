@@ -123,6 +123,7 @@ fn hello(hello: &Hello) -> Value {
         "cluster_id": bytes(&hello.cluster_id.0), "lane": hello.lane, "lanes": hello.lanes, "shards": hello.shards,
         "expect": hello.expect, "has_state": hello.has_state, "leader": hello.leader,
         "members": list(&hello.members, member), "http_address": hello.http_address, "token": hello.token.expose(),
+        "affiliation": hello.affiliation.as_ref().map(|affiliation| affiliation.encode()).unwrap_or_default(),
         "depths": list(hello.depths.iter(), |depth| json!({"prefix": depth.prefix(), "segments": depth.segments()})),
     })
 }

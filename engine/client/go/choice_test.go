@@ -177,7 +177,7 @@ func (a *playedAgent) become(condition string) {
 		for _, conn := range a.conns {
 			conn.Close()
 		}
-	case "healthy", "slow", "frozen", "cut off", "electing", "handing over", "stopping", "removed":
+	case "healthy", "slow", "distant", "frozen", "cut off", "electing", "handing over", "stopping", "removed":
 	default:
 		a.t.Fatalf("unknown condition %q", condition)
 	}
@@ -204,6 +204,9 @@ func (a *playedAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case a.is("stopping", "removed"):
 		w.WriteHeader(http.StatusServiceUnavailable)
 	default:
+		if a.is("distant") {
+			time.Sleep(percent(15).duration())
+		}
 		conn := upgradeMock(a.t, w, r, &wire.ServerHello{Shards: 1})
 		if conn == nil {
 			return

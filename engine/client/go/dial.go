@@ -100,7 +100,8 @@ func (c *conn) upgrade() error {
 	}
 	// The status is the error, so a body that breaks off changes nothing.
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, refusalBytesMax))
-	return &statusError{resp.StatusCode, strings.TrimSpace(string(body))}
+	affiliation := wire.ParseAffiliation(resp.Header.Get("X-Curia-Affiliation"))
+	return &statusError{resp.StatusCode, strings.TrimSpace(string(body)), affiliation}
 }
 
 func (c *conn) greet(hello wire.ClientHello) error {
@@ -142,6 +143,8 @@ func (c *conn) askForLeader() error {
 type statusError struct {
 	code int
 	body string
+
+	affiliation *wire.Affiliation // of a server that serves nothing, or nil
 }
 
 func (e *statusError) Error() string {

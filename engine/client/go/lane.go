@@ -180,6 +180,9 @@ func (l *lane) warnOfOutage() {
 func (l *lane) noteStatus(c *conn, reply *wire.Reply) {
 	switch {
 	case !lacksLeader(reply):
+		if c == l.usable() {
+			l.pool.clusters.confirm(answerOf(&c.hello, true))
+		}
 		if c.rank.Swap(led) != led {
 			l.tellSearch()
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync/atomic"
 )
 
@@ -21,6 +22,10 @@ func (t target) String() string {
 	}
 	return t.address.String()
 }
+
+// name returns its name in the choice of a cluster. The two addresses of
+// localhost count as one.
+func (t target) name() string { return strings.Replace(t.socket, "[::1]:", "127.0.0.1:", 1) }
 
 // A lookup is what is known about the host of an address.
 type lookup struct {

@@ -35,7 +35,7 @@ func (c *conn) monitor() {
 			c.fail(ErrClosed)
 			return
 		}
-		if c == c.lane.usable() && c.hello.ClusterID != c.pool.hello.Load().ClusterID {
+		if c == c.lane.usable() && !answerOf(&c.hello, false).isOfClusterOf(answerOf(c.pool.hello.Load(), false)) {
 			c.retire(errors.New("the cluster has been replaced"))
 		}
 		isUsed := c.takeUse()

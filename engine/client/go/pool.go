@@ -22,6 +22,7 @@ type pool struct {
 	watchTimes watchTimes
 	queries    sharedQueries
 	hidden     hiddenKeys
+	clusters   clusterChoice
 	lanes      []*lane                          // fixed by open
 	hello      atomic.Pointer[wire.ServerHello] // of the newest connection
 

@@ -1,11 +1,14 @@
 package curia
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"curia/internal/wire"
 )
 
 // A rank says which calls a connection gets. An agent without a leader may be
@@ -44,14 +47,18 @@ type search struct {
 	candidates []*candidate
 	lookupErrs []error   // of the names without an address
 	nextAt     time.Time // when the next candidate is due
+	isInDoubt  bool      // whether an agent may be of another cluster, so that all must be asked
 }
 
 // A candidate is what a search knows about one target.
 type candidate struct {
 	target     target
-	conn       *conn // or nil
-	err        error // why it is of no use; nil until it is tried
+	conn       *conn             // or nil
+	hello      *wire.ServerHello // of this search, or nil
+	err        error             // why it is of no use; nil until it is tried
+	foreign    error             // why the client does not take its cluster, or nil
 	isDialling bool
+	dialledAt  time.Time
 	retryAt    time.Time
 	retries    backoff
 }
@@ -99,6 +106,7 @@ func (s *search) run(ctx context.Context) {
 			p.lookUp()
 			lookedUp = now
 		}
+		s.judge()
 		l.publish(ctx, s.findings())
 		if ctx.Err() == nil && now.Sub(s.began) >= p.config.Timeout {
 			l.warnOfOutage()
@@ -171,15 +179,17 @@ func (s *search) dialDue(ctx context.Context) {
 		if c.conn != nil && c.conn.retired.Load() {
 			c.fail(c.conn.cause)
 		}
+		// The lane's agent is greeted again, since it may have seen a mistaken recovery by now.
+		isGreeted := c.conn != nil && (c.hello != nil || !s.isInDoubt)
 		switch {
-		case c.isDialling || c.conn != nil || now.Before(c.retryAt):
+		case c.isDialling || isGreeted || now.Before(c.retryAt):
 			continue
-		case c.err == nil && now.Before(s.nextAt):
+		case c.err == nil && now.Before(s.nextAt) && !s.isInDoubt:
 			continue
 		case c.err == nil:
 			c.err, s.nextAt = errNoAnswer, now.Add(s.stagger(len(s.candidates)))
 		}
-		c.isDialling = true
+		c.isDialling, c.dialledAt = true, now
 		s.lane.pool.start(func() {
 			conn, err := s.lane.dial(ctx, c.target)
 			select {
@@ -194,7 +204,8 @@ func (s *search) dialDue(ctx context.Context) {
 }
 
 func (c *candidate) fail(err error) {
-	c.conn, c.err, c.retryAt = nil, err, time.Now().Add(c.retries.next())
+	c.conn, c.hello, c.foreign = nil, nil, nil
+	c.err, c.retryAt = err, time.Now().Add(c.retries.next())
 }
 
 func (s *search) record(d dialled) {
@@ -203,12 +214,46 @@ func (s *search) record(d dialled) {
 		s.nextAt = time.Time{}
 	}
 	c.isDialling = false
-	if d.err != nil {
-		c.fail(d.err)
-		return
+	// A server that serves nothing may still know that a recovery was a mistake.
+	if status := new(statusError); errors.As(d.err, &status) && status.affiliation != nil {
+		_ = s.lane.pool.clusters.judge(c.target.name(), answer{*status.affiliation, true, false}, s.addresses(), time.Now())
 	}
-	c.conn, c.err = d.conn, errNoLeader
-	c.conn.start()
+	switch {
+	case c.conn != nil && d.err != nil:
+		c.hello = &c.conn.hello
+	case c.conn != nil:
+		c.hello = &d.conn.hello
+		d.conn.socket.Close()
+	case d.err != nil:
+		c.fail(d.err)
+	default:
+		c.conn, c.hello, c.err = d.conn, &d.conn.hello, errNoLeader
+		c.conn.start()
+	}
+}
+
+func (s *search) addresses() (names []string) {
+	for _, c := range s.candidates {
+		names = append(names, c.target.name())
+	}
+	return names
+}
+
+// judge tells the choice of a cluster what each candidate has answered, and
+// notes which of them are of a cluster that the client does not take.
+func (s *search) judge() {
+	p, addresses, now := s.lane.pool, s.addresses(), time.Now()
+	for _, c := range s.candidates {
+		hasFailed := c.conn == nil && c.err != nil && c.err != errNoAnswer
+		isSilent := c.isDialling && now.Sub(c.dialledAt) >= min(p.config.Timeout/4, rivalSilenceMax)
+		switch {
+		case c.hello != nil:
+			c.foreign = p.clusters.judge(c.target.name(), answerOf(c.hello, c.conn.rank.Load() == led), addresses, now)
+			s.isInDoubt = s.isInDoubt || c.foreign != nil
+		case hasFailed && !c.isDialling || isSilent:
+			p.clusters.missed(c.target.name(), now)
+		}
+	}
 }
 
 // poll asks the connected agents for their leader again.
@@ -230,16 +275,14 @@ func (s *search) findings() findings {
 			isSettled = false
 		}
 		if c.err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", c.target, c.err))
+			errs = append(errs, fmt.Errorf("%s: %w", c.target, cmp.Or(c.foreign, c.err)))
 		}
 		f.isRefused = f.isRefused && isRefusal(c.err)
 	}
 	f.err = errors.Join(errs...)
 	for _, c := range s.candidates {
 		switch {
-		case c.conn == nil || f.best != nil && f.best.rank.Load() == led:
-		case own != nil && c.conn.hello.ClusterID != own.hello.ClusterID && age < timeout/2:
-			// An election is no reason to change the cluster.
+		case c.conn == nil || c.foreign != nil || f.best != nil && f.best.rank.Load() == led:
 		case c.conn.rank.Load() == led || f.best == nil && isSettled:
 			f.best = c.conn
 		}

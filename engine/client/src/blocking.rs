@@ -19,6 +19,7 @@ use wire::{
 
 use crate::{
     ClientError, ClientOptions, ClientTls, PutOptions, Read, Written,
+    clusters::{Answer, Judgement},
     dial::socket,
     driver::attempt_timeout,
     error::Lost,
@@ -37,6 +38,8 @@ pub struct Client {
     route: Route,
     session: Session<()>,
     connection: Option<Connection>,
+    /// What the server connected last says of its cluster, whenever it knows a leader.
+    answer: Option<Answer>,
     placement: Placement,
     last: String,
     /// The token sent with each request; if none, the connection's token applies.
@@ -92,6 +95,7 @@ impl Client {
             route: Route::new(&options.seeds, getrandom::u32().unwrap_or(1)),
             session: Session::new(&options.hello(), options.answer_bytes_max),
             connection: None,
+            answer: None,
             placement: Placement::default(),
             last: "no server was tried yet".into(),
             token: Token::none(),
@@ -141,9 +145,16 @@ impl Client {
         self.remove(KvVerb::Delete, key, Index(0))
     }
 
-    /// Removes a key if its modify index is `index`.
+    /// Removes a key unless it has another modify index than `index`. That is ok for a missing key too, so claim a key
+    /// with [`Self::take`].
     pub fn delete_cas(&mut self, key: &[u8], index: Index) -> Result<Written, ClientError> {
         self.remove(KvVerb::DeleteCas, key, index)
+    }
+
+    /// Removes a key if it exists with the modify index `index`. Of several callers, one gets [`Written::ok`].
+    pub fn take(&mut self, key: &[u8], index: Index) -> Result<Written, ClientError> {
+        let take = requests::take(key, index, &self.placement)?;
+        requests::taken(self.request(&take)?)
     }
 
     /// Removes every key that begins with `prefix`, which must not be empty.
@@ -251,7 +262,14 @@ impl Client {
                 self.route.settled();
             }
             match outcome {
-                Some(Outcome::Reply(reply)) => return Ok(reply),
+                Some(Outcome::Reply(reply)) => {
+                    if let Some(answer) = &self.answer
+                        && (R::IS_WRITE || reply.known_leader)
+                    {
+                        self.route.choice().confirm(answer);
+                    }
+                    return Ok(reply);
+                }
                 Some(Outcome::Failed(error)) => return Err(error),
                 Some(Outcome::Again) => {
                     let now = Instant::now();
@@ -274,18 +292,30 @@ impl Client {
         let own = self.connection.as_ref().map(|own| own.address);
         let mut route = self.route.clone();
         route.settled();
+        let is_usable = |route: &Route, (connection, hello): &(Connection, Hello)| {
+            route.judge(connection.address, hello, Instant::now()) == Judgement::Use
+        };
+        let mut found = None;
+        // The connected server is asked too, because it may have seen a mistaken recovery since.
         while let RouteStep::Dial(address) = route.next(Instant::now()) {
-            if Some(address) != own
-                && let Ok((connection, hello)) = self.greet(address, deadline)
-                && hello.cluster_id == route.cluster()
-                && !hello.leader.is_empty()
-            {
-                self.lose(&Lost::Elsewhere);
-                self.open(connection, &hello);
-                return true;
+            let Ok(greeted) = self.greet(address, deadline) else {
+                route.failed(address, Instant::now());
+                continue;
+            };
+            let is_final = is_usable(&route, &greeted);
+            if Some(address) != own && !greeted.1.leader.is_empty() {
+                found = Some(greeted);
+                if is_final {
+                    break;
+                }
             }
         }
-        false
+        let Some((connection, hello)) = found.filter(|greeted| is_usable(&route, greeted)) else {
+            return false;
+        };
+        self.lose(&Lost::Elsewhere);
+        self.open(connection, &hello);
+        true
     }
 
     /// Switches to another server if the connected server reported that it is not the leader.
@@ -329,7 +359,7 @@ impl Client {
     /// Uses the server at `address`, unless it names another as the leader.
     fn welcome(&mut self, address: SocketAddr, deadline: Instant) -> Result<(), Lost> {
         let (connection, hello) = self.greet(address, deadline)?;
-        match self.route.answered(&hello, Instant::now()) {
+        match self.route.answered(address, &hello, Instant::now()) {
             Verdict::Stay { .. } => self.open(connection, &hello),
             Verdict::Elsewhere => {}
             Verdict::Unusable(why) => return Err(Lost::Refused(why)),
@@ -360,6 +390,7 @@ impl Client {
     fn open(&mut self, connection: Connection, hello: &Hello) {
         self.session.open_greeted();
         self.connection = Some(connection);
+        self.answer = Some(Answer::of(hello, true));
         self.placement = hello.placement();
     }
 }

@@ -18,6 +18,7 @@ use glommio::timer::sleep;
 use wire::{Hello, Placement, ReplyBody, Token};
 
 use crate::{
+    clusters::Answer,
     dial::{Connection, dial},
     error::Lost,
     handle::{Shared, State, complete},
@@ -92,7 +93,7 @@ async fn connect(
         Transition::Greeted(hello) => *hello,
         Transition::Drained(_) => return Err(Lost::Elsewhere),
     };
-    let leads = match route.answered(&hello, Instant::now()) {
+    let leads = match route.answered(address, &hello, Instant::now()) {
         Verdict::Stay { leads } => leads,
         Verdict::Elsewhere => return Err(Lost::Elsewhere),
         Verdict::Unusable(why) => return Err(Lost::Refused(why)),
@@ -165,9 +166,12 @@ async fn other_leader(shared: &Shared, hello: &Hello, leads: bool) -> String {
         if let Ok(Outcome::Reply(reply)) = outcome.await
             && let ReplyBody::Status(status) = reply.body
             && !status.leader.is_empty()
-            && status.leader != hello.address
         {
-            return status.leader;
+            let answer = Answer::of(hello, true);
+            shared.state.borrow().route.choice().confirm(&answer);
+            if status.leader != hello.address {
+                return status.leader;
+            }
         }
     }
 }

@@ -32,5 +32,5 @@ mod timer;
 pub mod blocking;
 
 pub use curia_client_core::{ClientError, ClientOptions, ClientTls, PutOptions, Read, Written};
-use curia_client_core::{error, requests, route, session, tls};
+use curia_client_core::{clusters, error, requests, route, session, tls};
 pub use handle::Client;

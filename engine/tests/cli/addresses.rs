@@ -5,6 +5,7 @@ use std::{
     net::{Shutdown, SocketAddr, TcpListener},
     process::Command,
     thread,
+    time::{Duration, Instant},
 };
 
 use curia_harness::network::reserve_port;
@@ -102,6 +103,8 @@ fn a_lock_and_a_watch_leave_an_agent_that_freezes() {
     );
     let mut lock = start("lock", &["lock", "job", &job]);
     let watch = start("watch", &["watch", "-type=key", "-key=news", "cat"]);
+    let stream = start("stream", &["kv", "watch", "news"]);
+    stream.wait_for_output("synced");
     lock.wait_for_output("held");
     watch.wait_for_output("null");
     let sessions = group[leader].get_ok("/v1/session/list").json();
@@ -109,10 +112,49 @@ fn a_lock_and_a_watch_leave_an_agent_that_freezes() {
 
     group[first].pause();
     group[leader].put_until_true("/v1/kv/news", "");
+    let written = Instant::now();
+    stream.wait_for_output("\"change\"");
+    // With a single agent, the command would wait for 25 s of silence.
+    assert!(written.elapsed() < Duration::from_secs(20));
     watch.wait_for_output("news");
     std::fs::write(done, "").unwrap();
     let (status, said) = lock.wait();
     assert!(status.success(), "{said}");
+}
+
+/// An agent that freezes within the body of its first answer to `route`.
+fn freezing_agent(route: &'static str) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
+            if head.contains(route) {
+                let _ = write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[");
+                loop {
+                    thread::park();
+                }
+            }
+            let _ = write!(stream, "HTTP/1.0 200 OK\r\n\r\n\"a:1\"");
+        }
+    });
+    address
+}
+
+#[test]
+fn a_watch_and_the_snapshot_agent_leave_an_agent_that_freezes_within_an_answer() {
+    let group = Group::formed(1, &[]);
+    group[0].put_until_true("/v1/kv/news", "");
+    let start = |route, args: &[&str]| {
+        let mut command = command(&[freezing_agent(route), group[0].http_address()], args);
+        command.current_dir(group.home());
+        Running::start(command, group.home().join(args[0]))
+    };
+    let watch = start("/v1/kv/", &["watch", "-type=key", "-key=news", "cat"]);
+    let backup = start("/v1/snapshot", &["snapshot", "agent", "-interval=0"]);
+    watch.wait_for_output("\"Key\"");
+    backup.wait_for_output("Saved snapshot");
 }
 
 #[test]

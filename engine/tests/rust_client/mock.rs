@@ -39,6 +39,7 @@ pub fn percent(share: u32) -> Duration {
 pub enum Condition {
     Healthy,
     Slow,
+    Distant,
     Down,
     Refusing,
     Frozen,
@@ -171,6 +172,9 @@ impl Mock {
 
     async fn serve(self: Arc<Self>, stream: Arc<TcpStream>) -> io::Result<()> {
         stream.set_nodelay(true)?;
+        if self.condition() == Condition::Distant {
+            sleep(percent(15)).await;
+        }
         if self.port == Port::Http && !self.upgrade(&stream).await? {
             return Ok(());
         }

@@ -6397,6 +6397,7 @@ impl<'a> Hello<'a> {
   pub const VT_TOKEN: ::flatbuffers::VOffsetT = 36;
   pub const VT_MORE_MEMBERS: ::flatbuffers::VOffsetT = 38;
   pub const VT_DEPTHS: ::flatbuffers::VOffsetT = 40;
+  pub const VT_AFFILIATION: ::flatbuffers::VOffsetT = 42;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -6409,6 +6410,7 @@ impl<'a> Hello<'a> {
   ) -> ::flatbuffers::WIPOffset<Hello<'bldr>> {
     let mut builder = HelloBuilder::new(_fbb);
     builder.add_raft_id(args.raft_id);
+    if let Some(x) = args.affiliation { builder.add_affiliation(x); }
     if let Some(x) = args.depths { builder.add_depths(x); }
     if let Some(x) = args.more_members { builder.add_more_members(x); }
     if let Some(x) = args.token { builder.add_token(x); }
@@ -6564,6 +6566,13 @@ impl<'a> Hello<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Depth>>>>(Hello::VT_DEPTHS, None)}
   }
+  #[inline]
+  pub fn affiliation(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Hello::VT_AFFILIATION, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Hello<'_> {
@@ -6591,6 +6600,7 @@ impl ::flatbuffers::Verifiable for Hello<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("token", Self::VT_TOKEN, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Member>>>>("more_members", Self::VT_MORE_MEMBERS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Depth>>>>("depths", Self::VT_DEPTHS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("affiliation", Self::VT_AFFILIATION, false)?
      .finish();
     Ok(())
   }
@@ -6615,6 +6625,7 @@ pub struct HelloArgs<'a> {
     pub token: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub more_members: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>>>,
     pub depths: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Depth<'a>>>>>,
+    pub affiliation: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
 impl<'a> Default for HelloArgs<'a> {
   #[inline]
@@ -6639,6 +6650,7 @@ impl<'a> Default for HelloArgs<'a> {
       token: None,
       more_members: None,
       depths: None,
+      affiliation: None,
     }
   }
 }
@@ -6725,6 +6737,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Hello::VT_DEPTHS, depths);
   }
   #[inline]
+  pub fn add_affiliation(&mut self, affiliation: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Hello::VT_AFFILIATION, affiliation);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HelloBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     HelloBuilder {
@@ -6761,6 +6777,7 @@ impl ::core::fmt::Debug for Hello<'_> {
       ds.field("token", &self.token());
       ds.field("more_members", &self.more_members());
       ds.field("depths", &self.depths());
+      ds.field("affiliation", &self.affiliation());
       ds.finish()
   }
 }

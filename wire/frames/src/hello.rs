@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::{
     ClusterId, Depths, Member, NodeId, Placement, ServerId, Token, WireError, codec,
-    generated::wire as fb, limits, members::in_two,
+    generated::wire as fb, incarnation::Affiliation, limits, members::in_two,
 };
 
 /// What a connection to the server port is for.
@@ -67,6 +67,8 @@ pub struct Hello {
     pub members: Vec<Member>,
     /// A client's default token, for requests that carry none; empty for none.
     pub token: Token,
+    /// What a server tells a client about its cluster; `None` from release 0.10.
+    pub affiliation: Option<Affiliation>,
 }
 
 /// A proposal or the decision to bootstrap a cluster of exactly these members.
@@ -128,6 +130,7 @@ impl Hello {
             leader: codec::text("leader", hello.leader(), limits::ADDRESS_BYTES_MAX)?,
             members: Member::read_both(WHAT, hello.members(), hello.more_members())?,
             token: Token::read(hello.token().unwrap_or_default().as_bytes())?,
+            affiliation: hello.affiliation().and_then(Affiliation::parse),
         })
     }
 
@@ -135,6 +138,7 @@ impl Hello {
     pub fn encode(&self) -> Bytes {
         codec::encoded(|builder| {
             let token = self.token.expose();
+            let affiliation = self.affiliation.as_ref().map(Affiliation::encode);
             let (members, more_members) = in_two(&self.members);
             let args = fb::HelloArgs {
                 protocol: self.protocol,
@@ -156,6 +160,7 @@ impl Hello {
                 token: (!token.is_empty()).then(|| builder.create_string(token)),
                 more_members: more_members.map(|more| Member::build_all(builder, more)),
                 depths: self.depths.build(builder),
+                affiliation: affiliation.map(|text| builder.create_string(&text)),
             };
             let hello = fb::Hello::create(builder, &args);
             builder.finish_minimal(hello);

@@ -20,6 +20,8 @@ mod frame;
 mod generated;
 mod hello;
 mod ids;
+#[doc(hidden)]
+pub mod incarnation;
 pub mod limits;
 mod members;
 mod peer_set;

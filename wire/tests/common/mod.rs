@@ -124,6 +124,7 @@ pub fn sample_hello() -> Hello {
         leader: "127.0.0.2:8300".into(),
         members: sample_members(),
         token: Token::none(),
+        affiliation: None,
     }
 }
 
@@ -463,6 +464,14 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         token: "0191f3ab-00ff-4c2d-9e7a-00000000000a".into(),
         ..sample_hello()
     };
+    let recovered = Hello {
+        role: Role::Client,
+        affiliation: wire::incarnation::Affiliation::parse(&format!(
+            "{0} 100000007 3 4d,{0} 0",
+            sample_uuid(9)
+        )),
+        ..sample_hello()
+    };
     let with_depths = Hello {
         depths: sample_depths(),
         ..sample_hello()
@@ -472,6 +481,10 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
 
     let mut samples = vec![
         ("hello", bare(FrameKind::Hello, 0, sample_hello().encode())),
+        (
+            "hello-affiliation",
+            bare(FrameKind::Hello, 0, recovered.encode()),
+        ),
         ("hello-token", bare(FrameKind::Hello, 0, client.encode())),
         (
             "hello-depths",

@@ -375,6 +375,7 @@ pub fn hello() -> impl Strategy<Value = Hello> {
                 leader,
                 members,
                 token,
+                affiliation: None,
             }
         })
 }

@@ -404,6 +404,11 @@ pub trait ClusterView {
 
     /// Whether this server serves nothing, because it has met a newer cluster.
     fn is_outdated(&self) -> bool;
+
+    /// What this server tells clients about its cluster; `None` on a client agent.
+    fn affiliation(&self) -> Option<wire::incarnation::Affiliation> {
+        None
+    }
 }
 
 /// This agent's own process: its registrations, configuration, lifecycle and metrics.

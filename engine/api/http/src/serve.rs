@@ -499,7 +499,7 @@ async fn fixed<G: Gateway>(
     let document = match endpoint {
         Endpoint::Reload => return agent::reload(&context.gateway).await,
         Endpoint::Native => return native::upgrade(request, &params).await,
-        Endpoint::StatusLeader => raft::leader(&context.gateway.status(), style),
+        Endpoint::StatusLeader => return raft::leader(&context.gateway, style),
         Endpoint::StatusPeers => raft::peers(&context.gateway.status(), style),
         Endpoint::ClusterEvents => return cluster_events::answer(request, &params).await,
         Endpoint::RaftActivity => activity::answer(context, &params).await?,

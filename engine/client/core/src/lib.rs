@@ -4,11 +4,14 @@
 //! |---|---|
 //! | `session` | frames in and out, requests in flight, which of them may be retried |
 //! | `route` | selects the next server |
+//! | `clusters` | keeps a client with its cluster |
 //! | `requests` | encodes requests as frames, converts replies to results |
 //! | `tls` | the [`ClientTls`] settings; encrypts a connection |
 //!
 //! Internal to curia: this API may change in any release.
 
+#[doc(hidden)]
+pub mod clusters;
 #[doc(hidden)]
 pub mod error;
 mod options;

@@ -12,6 +12,8 @@ use std::{
 
 use curia_wire::{ClusterId, Hello, limits};
 
+use crate::clusters::{Answer, ClusterChoice, Judgement, name_of};
+
 /// How long reports that a failed server is the leader are ignored.
 const FAILED_LEADER_AVOIDED: Duration = Duration::from_secs(1);
 /// First pause between two rounds; doubled up to `PAUSE_MAX`.
@@ -36,7 +38,7 @@ pub enum RouteStep {
 pub enum Verdict {
     /// Use this server; `leads` is true if it is the leader.
     Stay { leads: bool },
-    /// Another server is the leader: the next step connects to it.
+    /// Another server is the leader, or must be asked first: the next step connects to it.
     Elsewhere,
     /// The server cannot be used, for the given reason.
     Unusable(String),
@@ -53,6 +55,9 @@ pub struct Route {
     pause: Duration,
     jitter: u32,
     cluster: ClusterId,
+    choice: ClusterChoice,
+    /// A server whose cluster could not be chosen before the others were tried.
+    deferred: Option<SocketAddr>,
 }
 
 impl Route {
@@ -68,6 +73,8 @@ impl Route {
             pause: PAUSE_MIN,
             jitter: seed | 1,
             cluster: ClusterId::default(),
+            choice: ClusterChoice::default(),
+            deferred: None,
         }
     }
 
@@ -91,6 +98,11 @@ impl Route {
         self.cluster
     }
 
+    /// The choice among that cluster and its recoveries, which the clones of this route share.
+    pub fn choice(&self) -> &ClusterChoice {
+        &self.choice
+    }
+
     /// The next attempt. A server counts as tried from here on.
     pub fn next(&mut self, now: Instant) -> RouteStep {
         let leader = self
@@ -106,6 +118,7 @@ impl Route {
             return RouteStep::Dial(address);
         }
         self.tried.clear();
+        self.leader = self.leader.or(self.deferred.take());
         let pause = self.pause.mul_f64(self.next_jitter());
         self.pause = (2 * self.pause).min(PAUSE_MAX);
         RouteStep::Pause(pause)
@@ -119,8 +132,21 @@ impl Route {
         0.75 + f64::from(self.jitter) / f64::from(u32::MAX) / 2.0
     }
 
-    /// Evaluates a server's Hello.
-    pub fn answered(&mut self, hello: &Hello, now: Instant) -> Verdict {
+    /// Decides whether the server at `address`, which has sent `hello`, is of the client's cluster.
+    pub fn judge(&self, address: SocketAddr, hello: &Hello, now: Instant) -> Judgement {
+        if !self.cluster.is_nil() && self.cluster != hello.cluster_id {
+            self.choice.missed(&name_of(address), now);
+            let (name, theirs, ours) = (&hello.name, hello.cluster_id, self.cluster);
+            return Judgement::Refuse(format!("server {name} is of cluster {theirs}, not {ours}"));
+        }
+        let known = self.members.iter().chain(&self.seeds).chain([&address]);
+        let addresses = Vec::from_iter(known.copied().map(name_of));
+        let answer = Answer::of(hello, !hello.leader.is_empty());
+        (self.choice).judge(&name_of(address), &answer, &addresses, now)
+    }
+
+    /// Evaluates the Hello of the server at `address`.
+    pub fn answered(&mut self, address: SocketAddr, hello: &Hello, now: Instant) -> Verdict {
         if hello.protocol != limits::PROTOCOL_VERSION {
             let (theirs, ours) = (hello.protocol, limits::PROTOCOL_VERSION);
             return Verdict::Unusable(format!(
@@ -132,11 +158,13 @@ impl Route {
             let name = &hello.name;
             return Verdict::Unusable(format!("server {name} is not part of a cluster yet"));
         }
-        if self.cluster.is_nil() {
-            self.cluster = hello.cluster_id;
-        } else if self.cluster != hello.cluster_id {
-            let (name, theirs, ours) = (&hello.name, hello.cluster_id, self.cluster);
-            return Verdict::Unusable(format!("server {name} is of cluster {theirs}, not {ours}"));
+        match self.judge(address, hello, now) {
+            Judgement::Use => self.cluster = hello.cluster_id,
+            Judgement::Wait => {
+                self.deferred = Some(address);
+                return Verdict::Elsewhere;
+            }
+            Judgement::Refuse(why) => return Verdict::Unusable(why),
         }
         self.learn_members(hello.members.iter().map(|member| &member.address[..]));
         let leads = !hello.leader.is_empty() && hello.leader == hello.address;
@@ -174,6 +202,7 @@ impl Route {
             *old != address && now.saturating_duration_since(*at) < FAILED_LEADER_AVOIDED
         });
         self.failed.push((address, now));
+        self.choice.missed(&name_of(address), now);
         if self.leader == Some(address) {
             self.leader = None;
         }
@@ -268,10 +297,13 @@ mod tests {
         let now = after_ms(0);
         let mut route = Route::new(&[address(1)], 1);
         assert_eq!(route.next(now), RouteStep::Dial(address(1)));
-        assert_eq!(route.answered(&hello(1, 2), now), Verdict::Elsewhere);
+        assert_eq!(
+            route.answered(address(1), &hello(1, 2), now),
+            Verdict::Elsewhere
+        );
         assert_eq!(route.next(now), RouteStep::Dial(address(2)));
         assert_eq!(
-            route.answered(&hello(2, 2), now),
+            route.answered(address(2), &hello(2, 2), now),
             Verdict::Stay { leads: true }
         );
     }
@@ -282,12 +314,12 @@ mod tests {
         let now = after_ms(0);
         let mut route = Route::new(&[address(2)], 1);
         route.next(now);
-        route.answered(&hello(2, 2), now);
+        route.answered(address(2), &hello(2, 2), now);
         route.settled();
         route.failed(address(2), now);
         assert_eq!(route.next(now), RouteStep::Dial(address(1)));
         assert_eq!(
-            route.answered(&hello(1, 2), now),
+            route.answered(address(1), &hello(1, 2), now),
             Verdict::Stay { leads: false }
         );
         let later = now + FAILED_LEADER_AVOIDED;
@@ -300,12 +332,15 @@ mod tests {
         let now = after_ms(0);
         let mut route = Route::new(&[address(1)], 1);
         route.next(now);
-        assert_eq!(route.answered(&hello(1, 2), now), Verdict::Elsewhere);
+        assert_eq!(
+            route.answered(address(1), &hello(1, 2), now),
+            Verdict::Elsewhere
+        );
         assert_eq!(route.next(now), RouteStep::Dial(address(2)));
         route.failed(address(2), now);
         assert_eq!(route.next(now), RouteStep::Dial(address(1)));
         assert_eq!(
-            route.answered(&hello(1, 2), now),
+            route.answered(address(1), &hello(1, 2), now),
             Verdict::Stay { leads: false }
         );
     }
@@ -318,7 +353,7 @@ mod tests {
             .map(|n| {
                 let (here, there) = if n % 2 == 0 { (1, 2) } else { (2, 1) };
                 assert_eq!(route.next(now), RouteStep::Dial(address(here)));
-                route.answered(&hello(here, there), now)
+                route.answered(address(here), &hello(here, there), now)
             })
             .collect();
         assert_eq!(
@@ -333,7 +368,7 @@ mod tests {
         let now = after_ms(0);
         let mut route = Route::new(&[address(1)], 1);
         let unusable = |route: &mut Route, hello: Hello, why: &str| {
-            let verdict = route.answered(&hello, now);
+            let verdict = route.answered(address(1), &hello, now);
             let Verdict::Unusable(text) = verdict else {
                 panic!("{verdict:?}")
             };
@@ -350,7 +385,7 @@ mod tests {
         };
         unusable(&mut route, newer, "protocol version 9");
         assert!(matches!(
-            route.answered(&hello(1, 1), now),
+            route.answered(address(1), &hello(1, 1), now),
             Verdict::Stay { .. }
         ));
         let other = Hello {

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_client_core::{ClientTls, error::Lost};
+use curia_client_core::{ClientTls, clusters::Answer, error::Lost};
 use curia_wire::{Hello, limits};
 use tokio::{select, time::timeout};
 
@@ -49,6 +49,8 @@ pub(crate) enum Failed {
     Late(Duration),
     /// The agent will not serve this client as it is configured.
     Refusal(String),
+    /// The agent does not serve now. A server still says which cluster it is in.
+    Unready(String, Option<Answer>),
     Lost(Lost),
 }
 
@@ -113,13 +115,20 @@ impl Attempt {
 
     async fn upgrade(&self, agent: &Agent, address: Option<SocketAddr>) -> Result<Socket, Failed> {
         let mut socket = agent.connect(address, self.settings.options.bind).await?;
-        let Response { status, body } = agent.upgrade(&mut socket).await?;
+        let Response {
+            status,
+            body,
+            affiliation,
+        } = agent.upgrade(&mut socket).await?;
         match status {
             101 => Ok(socket),
             404 | 501 => Err(Failed::Refusal(format!(
                 "it lacks the native protocol (status {status}): give the address of an agent of curia 0.9 or later"
             ))),
-            408 | 429 | 500.. => Err(Lost::Refused(body).into()),
+            408 | 429 | 500.. => {
+                let cluster = affiliation.map(|affiliation| Answer::new(affiliation, false));
+                Err(Failed::Unready(body, cluster))
+            }
             _ => Err(Failed::Refusal(format!(
                 "the upgrade to the native protocol got status {status}: {body}"
             ))),

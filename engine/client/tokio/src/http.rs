@@ -3,6 +3,7 @@
 //! The client makes only short requests, each on a new connection, and takes the socket over after an upgrade.
 
 use curia_client_core::error::Lost;
+use curia_wire::incarnation::Affiliation;
 use httparse::Status;
 
 use crate::socket::Socket;
@@ -16,6 +17,8 @@ const HEADERS_MAX: usize = 128;
 pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) body: String,
+    /// `X-Curia-Affiliation`.
+    pub(crate) affiliation: Option<Affiliation>,
 }
 
 /// Sends an encoded request, and reads its response.
@@ -60,8 +63,10 @@ fn parse(received: &[u8], has_ended: bool) -> Result<Option<Response>, String> {
         }
         (None, None) => has_ended.then(|| rest.to_vec()),
     };
+    let affiliation = header("x-curia-affiliation").and_then(|text| Affiliation::parse(&text));
     Ok(body.map(|body| Response {
         status,
+        affiliation,
         body: String::from_utf8_lossy(&body).trim().to_owned(),
     }))
 }
@@ -99,7 +104,14 @@ mod tests {
         ] {
             let (text, body) = (format!("HTTP/1.1 {text}").into_bytes(), body.to_owned());
             assert!((0..text.len()).all(|end| parse(&text[..end], false) == Ok(None)));
-            assert_eq!(parse(&text, false), Ok(Some(Response { status, body })));
+            assert_eq!(
+                parse(&text, false),
+                Ok(Some(Response {
+                    status,
+                    body,
+                    affiliation: None
+                }))
+            );
         }
         let open_ended = b"HTTP/1.0 200 OK\r\n\r\n[]";
         assert_eq!(parse(open_ended, false), Ok(None));

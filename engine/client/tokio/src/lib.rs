@@ -41,9 +41,9 @@
 //!
 //! The client reconnects by itself. While one of its agents or servers can serve, a call succeeds within
 //! [`Config::timeout`], except a write whose answer is lost. Streams other than `pages` and `scan` wait through outages;
-//! [`Client::states`] tells of these, and why each address fails. Through agents, the client follows to a rebuilt
-//! cluster with as many shards. If another cluster has replaced the servers that it names, every call ends with
-//! [`Error::Invalid`].
+//! [`Client::states`] tells of these, and why each address fails. The client follows an outage recovery once its own
+//! cluster is gone, which can take 10 s to tell. Through agents, it follows to a rebuilt cluster with as many shards in the
+//! same way. If another cluster has replaced the servers that it names, every call ends with [`Error::Invalid`].
 //!
 //! # Warnings
 //!

@@ -1,9 +1,10 @@
 //! Finds the socket that a connection uses next: an agent's, or a server's.
 //!
 //! A round tries each address once. The next attempt starts when one fails or has taken a moment, and the earlier ones
-//! go on. The first answer that knows a leader wins; one without is taken only at the end of the round.
+//! go on. The first answer that knows a leader wins; one without is taken only at the end of the round, and after
+//! the attempts that still run have had the time that a healthy agent may need.
 //!
-//! Invariants: a client of agents connects to nothing else. A client of servers never changes its cluster.
+//! Invariants: a client of agents connects to nothing else. A client of servers keeps to one cluster's id.
 
 use std::{
     net::SocketAddr,
@@ -12,6 +13,7 @@ use std::{
 };
 
 use curia_client_core::{
+    clusters::{self, Answer, Judgement},
     error::Lost,
     route::{Route, RouteStep, Verdict},
 };
@@ -48,6 +50,8 @@ pub(crate) struct Search<'c> {
     tried: Vec<Target>,
     /// The time limit of one attempt. It doubles when an attempt has reached it.
     patience: Duration,
+    /// How long the last socket took to connect.
+    handshake: Option<Duration>,
     /// Whether an agent has sent the client away, and no connection has lasted since.
     was_sent_away: bool,
 }
@@ -58,7 +62,8 @@ struct Race {
     is_optional: bool,
     began: Instant,
     attempts: JoinSet<(Target, Result<Greeted, Failed>)>,
-    running: Vec<Target>,
+    /// The targets of those attempts, and when each has begun.
+    running: Vec<(Target, Instant)>,
     /// The first answer without a leader.
     fallback: Option<Greeted>,
     /// The last failure of each target.
@@ -90,6 +95,10 @@ impl Race {
             faults: Vec::new(),
         }
     }
+
+    fn is_running(&self, target: Target) -> bool {
+        self.running.iter().any(|(running, _)| *running == target)
+    }
 }
 
 impl<'c> Search<'c> {
@@ -101,6 +110,7 @@ impl<'c> Search<'c> {
             route,
             tried: Vec::new(),
             patience: Duration::ZERO,
+            handshake: None,
             was_sent_away: false,
         }
     }
@@ -168,7 +178,10 @@ impl<'c> Search<'c> {
     fn demote(&mut self, target: Target) {
         match target {
             Target::Server(address) => self.route.failed(address, Instant::now()),
-            Target::Agent(..) => self.targets.demote(target),
+            Target::Agent(..) => {
+                self.targets.demote(target);
+                self.route.choice().missed(&target.name(), Instant::now());
+            }
         }
     }
 
@@ -179,7 +192,7 @@ impl<'c> Search<'c> {
         }
         loop {
             let pause = match self.next_target() {
-                Ok(target) if race.running.contains(&target) => continue,
+                Ok(target) if race.is_running(target) => continue,
                 Ok(target) => {
                     self.start(&mut race, target);
                     match self.wait(&mut race, self.stagger()).await {
@@ -189,11 +202,17 @@ impl<'c> Search<'c> {
                 }
                 Err(pause) if race.is_optional => pause.max(self.connection.tick()),
                 Err(pause) => {
-                    if let Some(greeted) = race.fallback.take() {
+                    let left = self.grace().saturating_sub(race.began.elapsed());
+                    let is_over = left.is_zero() || race.running.is_empty();
+                    if let Some(greeted) = race.fallback.take_if(|_| is_over) {
                         return Ok(greeted);
                     }
                     self.check_hope(&race)?;
-                    pause
+                    if race.fallback.is_some() {
+                        pause.min(left)
+                    } else {
+                        pause
+                    }
                 }
             };
             self.tried.clear();
@@ -211,6 +230,16 @@ impl<'c> Search<'c> {
         // A name that does not resolve is no failure while the others are untried.
         if !race.faults.is_empty() || self.addresses() == 0 {
             self.report(race);
+        }
+    }
+
+    /// How long a search waits for slow addresses, before it takes one without a leader.
+    fn grace(&self) -> Duration {
+        let longest = self.connection.settings.options.connect_timeout / 3;
+        match self.handshake {
+            _ if self.addresses() == 1 => Duration::ZERO,
+            Some(handshake) => longest.min(2 * handshake),
+            None => longest,
         }
     }
 
@@ -242,7 +271,10 @@ impl<'c> Search<'c> {
 
     fn start(&self, race: &mut Race, target: Target) {
         let settings = &self.connection.settings;
-        let patience = self.patience.max(self.connection.period());
+        let patience = self
+            .patience
+            .max(self.connection.period())
+            .max(self.grace());
         let attempt = Attempt {
             settings: Arc::clone(settings),
             hello: self.connection.hello.clone(),
@@ -251,7 +283,7 @@ impl<'c> Search<'c> {
             asks_for_leader: race.is_optional || self.addresses() > 1,
         };
         race.attempts.spawn(attempt.run());
-        race.running.push(target);
+        race.running.push((target, Instant::now()));
     }
 
     /// Waits for the end of an attempt, for at most `limit`. Returns its socket if that wins.
@@ -261,7 +293,7 @@ impl<'c> Search<'c> {
             Some(Ok(ended)) = race.attempts.join_next() => ended,
             () = sleep(limit) => return None,
         };
-        race.running.retain(|running| *running != target);
+        race.running.retain(|(running, _)| *running != target);
         race.faults.retain(|fault| fault.target != target);
         let (kind, why) = match result {
             Ok(greeted) => match self.judge(race, &greeted) {
@@ -281,6 +313,12 @@ impl<'c> Search<'c> {
                 (FaultKind::Other, Lost::Silent.to_string())
             }
             Err(Failed::Refusal(why)) => (FaultKind::Refusal, why),
+            Err(Failed::Unready(why, cluster)) => {
+                if let Some(answer) = cluster {
+                    self.judge_agent(target, &answer);
+                }
+                (FaultKind::Other, Lost::Refused(why).to_string())
+            }
             Err(Failed::Lost(lost)) => (FaultKind::Other, lost.to_string()),
         };
         self.demote(target);
@@ -290,17 +328,30 @@ impl<'c> Search<'c> {
     }
 
     fn judge(&mut self, race: &Race, greeted: &Greeted) -> Verdict {
-        if !greeted.target.is_agent() {
-            return self.route.answered(&greeted.hello, Instant::now());
+        let now = Instant::now();
+        let choice = self.route.choice();
+        let silence_max =
+            (self.connection.settings.options.connect_timeout / 4).min(clusters::SILENCE_MAX);
+        for (target, began) in &race.running {
+            if began.elapsed() >= silence_max {
+                choice.missed(&target.name(), now);
+            }
         }
-        // A rebuilt cluster is followed. A wrong entry in a list must not take the client away from its own.
-        let may_follow = self.targets.agents.len() == 1 || self.is_long(race) && !race.is_optional;
-        if self.is_foreign(greeted) && !may_follow {
-            let theirs = greeted.hello.cluster_id;
-            let own = self.connection.settings.health.cluster();
-            return Verdict::Unusable(format!("it is of cluster {theirs}, not {own}"));
+        if let Target::Server(address) = greeted.target {
+            return self.route.answered(address, &greeted.hello, now);
         }
-        Verdict::Stay { leads: false }
+        let answer = Answer::of(&greeted.hello, greeted.has_leader);
+        match self.judge_agent(greeted.target, &answer) {
+            Judgement::Use => Verdict::Stay { leads: false },
+            Judgement::Wait => Verdict::Elsewhere,
+            Judgement::Refuse(why) => Verdict::Unusable(why),
+        }
+    }
+
+    fn judge_agent(&self, target: Target, answer: &Answer) -> Judgement {
+        let addresses = Vec::from_iter(self.targets.ranked().into_iter().map(Target::name));
+        let choice = self.route.choice();
+        choice.judge(&target.name(), answer, &addresses, Instant::now())
     }
 
     fn is_foreign(&self, greeted: &Greeted) -> bool {
@@ -383,6 +434,7 @@ impl<'c> Search<'c> {
         let label = self.targets.label(target);
         log::debug!("connected to {label}");
         self.patience = 2 * handshake;
+        self.handshake = Some(handshake);
         self.targets.choose(target);
         let is_other = |member: &SocketAddr| {
             Target::Server(*member) != target && member.to_string() != hello.address

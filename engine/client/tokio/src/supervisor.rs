@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_client_core::clusters::Answer;
 use curia_wire::{FailureKind, Hello};
 use tokio::{select, task::JoinSet, time::sleep};
 
@@ -90,6 +91,8 @@ fn follow(connection: &Connection, found: &Found, leader: String) {
     connection.set_has_leader(!leader.is_empty());
     let patience = connection.settings.options.request_timeout;
     let mut state = connection.state();
+    let answer = Answer::of(&state.server, !leader.is_empty());
+    state.route.choice().confirm(&answer);
     // An agent finds its server itself.
     if !found.target.is_agent()
         && is_to_leave(&state.server, &leader, found.opened.elapsed(), patience)

@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use curia_client_core::clusters::name_of;
+
 use crate::{
     Error, Result,
     agent::{Address, Agent},
@@ -26,6 +28,14 @@ pub(crate) enum Target {
 impl Target {
     pub(crate) fn is_agent(self) -> bool {
         matches!(self, Self::Agent(..))
+    }
+
+    /// Its name in the choice of a cluster.
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Server(address) | Self::Agent(_, Some(address)) => name_of(address),
+            Self::Agent(position, None) => position.to_string(),
+        }
     }
 
     pub(crate) fn is_of_agent(self, position: usize) -> bool {

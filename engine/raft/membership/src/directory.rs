@@ -10,7 +10,10 @@
 
 use std::collections::BTreeMap;
 
-use wire::{Hello, Index, Member, PeerSet, ServerId, ShardId};
+use wire::{
+    Hello, Index, Member, PeerSet, ServerId, ShardId,
+    incarnation::{Affiliation, Incarnation},
+};
 
 use crate::{
     Details, Greeting, LEADERLESS_HOLD, NewerCluster,
@@ -226,7 +229,23 @@ impl Directory {
     /// The clusters that have run beside this one, and so have not replaced it. This server's state was last known to be
     /// current at `current_ns`, which took a quorum.
     pub fn second_clusters(&self, current_ns: u64) -> Vec<String> {
-        self.other_clusters.met_before(current_ns)
+        let clusters = self.other_clusters.met_before(current_ns);
+        clusters.map(|cluster| cluster.encode()).collect()
+    }
+
+    /// What this server tells clients about its cluster, with its [second clusters](Self::second_clusters).
+    pub fn affiliation(&self, current_ns: u64) -> Option<Affiliation> {
+        let system = self.system()?;
+        let is_voter = system.member(self.own).is_some_and(|member| member.voter);
+        Some(Affiliation {
+            incarnation: Incarnation {
+                cluster: system.cluster_id,
+                epoch: system.epoch,
+            },
+            voters: system.members.iter().filter(|member| member.voter).count(),
+            voter: if is_voter { self.own } else { ServerId(0) },
+            second_clusters: self.other_clusters.met_before(current_ns).collect(),
+        })
     }
 
     /// Completes this server's Hello with what it knows of its cluster.

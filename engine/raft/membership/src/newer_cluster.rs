@@ -9,19 +9,14 @@
 //! A server that was recovered or bootstrapped by mistake sends the same greetings. So none counts while this server has
 //! a leader, or for [`LEADERLESS_HOLD`] afterwards.
 
-use std::time::Duration;
-
 use wire::PeerSet;
+pub use wire::incarnation::LEADERLESS_HOLD;
 
 use crate::{
     Directory, Greeting,
     divergence::{explain_divergence, have_diverged},
     recovery::{count_of, explain_epochs_of},
 };
-
-/// How long a server or a client agent waits for its own cluster's next leader, before it believes in a newer cluster.
-/// It outlasts an election, and the restart of a server that the election needs.
-pub const LEADERLESS_HOLD: Duration = Duration::from_secs(10);
 
 /// The evidence that another cluster has replaced this server's.
 #[derive(Clone, Debug, PartialEq, Eq)]

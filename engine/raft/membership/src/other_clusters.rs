@@ -27,7 +27,7 @@ impl OtherClusters {
     /// Records the greeting of a server of another cluster.
     pub(crate) fn note(&mut self, greeting: &Greeting, now_ns: u64) {
         let hello = &greeting.hello;
-        let incarnation = Incarnation::of(greeting);
+        let incarnation = greeting.incarnation();
         let same_cluster = self.0.iter().find(|met| met.incarnation == incarnation);
         let first_ns = same_cluster.map_or(now_ns, |met| met.first_ns);
         self.0.retain(|met| met.address != hello.address);
@@ -55,9 +55,9 @@ impl OtherClusters {
         servers
     }
 
-    /// The encoded clusters that were first met before `at_ns`.
-    pub(crate) fn met_before(&self, at_ns: u64) -> Vec<String> {
-        let earlier = self.0.iter().filter(|met| met.first_ns < at_ns);
-        earlier.map(|met| met.incarnation.encode()).collect()
+    /// The clusters that were first met before `at_ns`.
+    pub(crate) fn met_before(&self, at_ns: u64) -> impl Iterator<Item = Incarnation> {
+        let earlier = self.0.iter().filter(move |met| met.first_ns < at_ns);
+        earlier.map(|met| met.incarnation)
     }
 }

@@ -1,5 +1,7 @@
 //! Tests that a recovery by mistake takes no client from a working cluster, and that a real one takes all.
 
+mod clients;
+
 use std::{
     io::{Read, Write},
     process::Stdio,

@@ -6,6 +6,7 @@ use curia_gateway::Gateway;
 use http::{HeaderValue, StatusCode, Version, header};
 use wire::{Failure, FailureKind, Token, texts::NATIVE_UPGRADE};
 
+use super::raft::with_affiliation;
 use crate::{
     auth,
     error::HttpError,
@@ -37,7 +38,11 @@ pub(crate) async fn upgrade<G: Gateway>(
         context: Rc::clone(request.admitted.context()),
         connection: Rc::clone(request.connection),
     };
-    let serve = open(caller, token).await.map_err(refusal)?;
+    let serve = match open(caller, token).await {
+        Ok(serve) => serve,
+        // A server that serves nothing may still know that a recovery was a mistake.
+        Err(failure) => return with_affiliation(&context.gateway, Err(refusal(failure))),
+    };
     request.connection.upgraded.set(Some(serve));
     Ok(Reply::new(StatusCode::SWITCHING_PROTOCOLS, Content::Empty)
         .header(header::CONNECTION, HeaderValue::from_static("Upgrade"))

@@ -3,20 +3,44 @@
 use bytes::Bytes;
 use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::operator::{Operation, Selector};
-use http::StatusCode;
+use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 use serde_json::json;
 use wire::{ClusterStatus, Failure, FailureKind, Index, Member};
 
 use super::agent::info::document;
-use crate::{error::HttpError, request::params::Params, response::json::Style};
+use crate::{
+    error::HttpError,
+    handler::call::Outcome,
+    request::params::Params,
+    response::{
+        json::Style,
+        reply::{Content, Reply},
+    },
+};
 
 /// The Raft protocol version that Consul's clients expect.
 pub(crate) const RAFT_PROTOCOL: &str = "3";
 
+const X_CURIA_AFFILIATION: HeaderName = HeaderName::from_static("x-curia-affiliation");
+
 /// `"127.0.0.1:8300"`, or `""` while no leader is known.
-pub(crate) fn leader(status: &ClusterStatus, style: Style) -> Bytes {
-    document(&status.leader, style)
+pub(crate) fn leader<G: Gateway>(gateway: &G, style: Style) -> Outcome<G> {
+    let reply = Reply::json(Content::Whole(document(&gateway.status().leader, style)));
+    with_affiliation(gateway, Ok(reply))
+}
+
+/// Adds the header by which a client with several addresses keeps to one cluster.
+pub(crate) fn with_affiliation<G: Gateway>(gateway: &G, outcome: Outcome<G>) -> Outcome<G> {
+    let affiliation = gateway.affiliation();
+    let value = affiliation.and_then(|told| HeaderValue::try_from(told.encode()).ok());
+    match value {
+        Some(value) => {
+            let reply = outcome.unwrap_or_else(Reply::refusal);
+            Ok(reply.header(X_CURIA_AFFILIATION, value))
+        }
+        None => outcome,
+    }
 }
 
 /// The addresses of voters and non-voters. A wiped server and its replacement share one.

@@ -153,13 +153,23 @@ func TestGoldenHeaders(t *testing.T) {
 	checkEqual(t, "cancel", cancel, readGolden(t, "cancel.frame"))
 }
 
+func TestGoldenAffiliation(t *testing.T) {
+	payload, f := golden(t, "hello-affiliation")
+	got, err := DecodeHello(payload)
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := f.string("cluster_id")
+	checkEqual(t, "the affiliation", got.Affiliation, &Affiliation{Incarnation{id, 1<<32 | 7}, 3, 77, []Incarnation{{id, 0}}})
+}
+
 func TestGoldenHellos(t *testing.T) {
 	payload, f := golden(t, "hello-token")
 	got, err := DecodeHello(payload)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := ServerHello{f.string("cluster_id"), uint16(f.uint("shards")), uint16(f.uint("lanes")), nil, f.string("name")}
+	want := ServerHello{f.string("cluster_id"), uint16(f.uint("shards")), uint16(f.uint("lanes")), nil, f.string("name"), nil}
 	checkEqual(t, "the server's Hello", got, want)
 
 	hello := ClientHello{f.string("token"), uint16(f.uint("lane")), uint16(f.uint("lanes"))}

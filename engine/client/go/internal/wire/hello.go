@@ -14,6 +14,8 @@ const (
 	helloShards    = 10
 	helloToken     = 16
 	helloDepths    = 18
+
+	helloAffiliation = 19
 )
 
 // The slots of the table Depth.
@@ -52,6 +54,8 @@ type ServerHello struct {
 	Lanes     uint16 // the executors that have shards, or 0 if none can be chosen
 	Depths    []Depth
 	Name      string // of the agent's node
+
+	Affiliation *Affiliation // nil from release 0.10
 }
 
 // Placement returns the cluster's rule for the shard of a key.
@@ -67,6 +71,8 @@ func DecodeHello(payload []byte) (ServerHello, error) {
 		Shards:    max(t.Uint16(helloShards), 1),
 		Lanes:     t.Uint16(helloLanes),
 		Name:      t.String(helloName),
+
+		Affiliation: ParseAffiliation(t.String(helloAffiliation)),
 	}
 	for depth := range t.Tables(helloDepths) {
 		if len(h.Depths) == depthsMax {

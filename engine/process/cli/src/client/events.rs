@@ -10,7 +10,8 @@ use ureq::BodyReader;
 use super::{Begun, Client, Reply};
 use crate::error::CliError;
 
-/// A server sends an event at least every 10 s, so a stream that is silent for this long has lost it.
+/// A server sends an event at least every 10 s, so a stream that is silent for this long has lost it. With several
+/// agents, it is left earlier.
 const SILENCE_MAX: Duration = Duration::from_secs(25);
 /// The most that is read from the stream at once.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -56,7 +57,7 @@ impl Client {
                 request.timeout_per_read(Some(SILENCE_MAX)).build().call()
             })
         });
-        let response = match begun? {
+        let response = match self.supervised(path, begun?) {
             Begun::Open(_, response) => response,
             Begun::Whole(reply) => return Ok(Opened::Refused(reply)),
         };

@@ -5,29 +5,27 @@
 //!
 //! Invariant: a write goes to a second agent only if the first cannot have acted on it.
 
+mod search;
+mod supervised;
+
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        mpsc::{self, RecvTimeoutError},
+        mpsc::{self, Receiver, RecvTimeoutError},
     },
     thread,
     time::{Duration, Instant},
 };
 
+use curia_client_core::clusters::ClusterChoice;
 use ureq::{Error, Timeout};
 use wire::texts;
 
-use super::{
-    Begun, Called, Client, Effect, Reply, address::LIST, endpoint::Endpoint, partial, tls,
-};
+use super::{Begun, Called, Client, Effect, Reply, endpoint::Endpoint, partial};
 use crate::error::CliError;
 
 /// How long an agent that has answered is used without a probe.
 const TRUSTED_FOR: Duration = Duration::from_secs(1);
-/// How long a probe has before the next agent is probed too.
-const PROBE_STAGGER: Duration = Duration::from_millis(300);
-/// How long a search waits for any agent.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a search waits for a better agent than one that it has.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two probes of an agent that has not answered a read.
@@ -37,6 +35,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) struct List {
     endpoints: Vec<Arc<Endpoint>>,
     choice: Mutex<Choice>,
+    cluster: ClusterChoice,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -46,17 +45,12 @@ struct Choice {
     served: Option<Instant>,
 }
 
-/// An agent that has answered a probe.
-struct Found {
-    at: usize,
-    knows_leader: bool,
-}
-
 impl List {
     pub(super) fn new(endpoints: Vec<Arc<Endpoint>>) -> Self {
         Self {
             endpoints,
             choice: Mutex::default(),
+            cluster: ClusterChoice::default(),
         }
     }
 
@@ -150,25 +144,40 @@ impl Client {
         attempt: impl Fn(&Self) -> Called + Clone + Send + 'static,
     ) -> Result<Begun, CliError> {
         self.send(path, Effect::Repeatable, timeout, None, |one| {
-            let Some(list) = self.list_for(path) else {
+            if self.list_for(path).is_none() {
                 return attempt(one);
-            };
+            }
             let (sender, response) = mpsc::channel();
             let asking = one.clone();
             let attempt = attempt.clone();
             thread::spawn(move || drop(sender.send(attempt(&asking))));
-            let is_in_use = |endpoint: &Arc<Endpoint>| Arc::ptr_eq(endpoint, &one.endpoint);
-            let at = (list.endpoints.iter().position(is_in_use)).expect("it is listed");
-            loop {
-                match response.recv_timeout(PROBE_INTERVAL) {
-                    Ok(called) => return called,
-                    Err(RecvTimeoutError::Timeout)
-                        if one.probe(PROBE_TIMEOUT) == Ok(true)
-                            || !self.finds_leader_beside(list, at) => {}
-                    Err(_) => return Err(Error::Timeout(Timeout::RecvResponse)),
-                }
-            }
+            let called = self.while_serving(one, &response);
+            called.unwrap_or(Err(Error::Timeout(Timeout::RecvResponse)))
         })
+    }
+
+    /// Waits for a message from the thread that reads from the agent of `one`; `None` if that agent stops serving while
+    /// another does.
+    fn while_serving<T>(&self, one: &Self, messages: &Receiver<T>) -> Option<T> {
+        let list = self.list.as_deref().expect("it has several agents");
+        let is_in_use = |endpoint: &Arc<Endpoint>| Arc::ptr_eq(endpoint, &one.endpoint);
+        let at = (list.endpoints.iter().position(is_in_use)).expect("it is listed");
+        loop {
+            match messages.recv_timeout(PROBE_INTERVAL) {
+                Ok(message) => return Some(message),
+                Err(RecvTimeoutError::Disconnected) => return None,
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+            match one.probe(PROBE_TIMEOUT) {
+                Ok(probed) if probed.knows_leader => {
+                    if let Some(answer) = &probed.cluster {
+                        list.cluster.confirm(answer);
+                    }
+                }
+                _ if self.finds_leader_beside(list, at) => return None,
+                _ => {}
+            }
+        }
     }
 
     fn list_for(&self, path: &str) -> Option<&List> {
@@ -193,79 +202,6 @@ impl Client {
     fn finds_leader_beside(&self, list: &List, at: usize) -> bool {
         let found = self.search(list, &[at], Some(Instant::now() + PROBE_TIMEOUT));
         found.is_ok_and(|found| found.knows_leader)
-    }
-
-    /// Probes all agents but `tried`, from the one in use on. Finds the first that names a leader, or else any that answers.
-    fn search(
-        &self,
-        list: &List,
-        tried: &[usize],
-        deadline: Option<Instant>,
-    ) -> Result<Found, CliError> {
-        let first = list.choice().at;
-        let count = list.endpoints.len();
-        let order = (first..first + count).map(|at| at % count);
-        let mut unprobed = order.filter(|at| !tried.contains(at)).peekable();
-        let end = Instant::now() + SEARCH_TIMEOUT;
-        let end = deadline.map_or(end, |deadline| deadline.min(end));
-        let left = || end.saturating_duration_since(Instant::now());
-        let (sender, answers) = mpsc::channel();
-        let mut causes = vec!["it does not answer".to_owned(); count];
-        let mut leaderless = None;
-        let mut under_way = 0;
-        while !left().is_zero() {
-            if let Some(at) = unprobed.next() {
-                let one = self.at(list, at);
-                let sender = sender.clone();
-                thread::spawn(move || drop(sender.send((at, one.probe(SEARCH_TIMEOUT)))));
-                under_way += 1;
-            }
-            let patience = match (unprobed.peek(), leaderless) {
-                (Some(_), _) => PROBE_STAGGER,
-                (None, _) if under_way == 0 => break,
-                (None, Some(_)) => PROBE_TIMEOUT,
-                (None, None) => SEARCH_TIMEOUT,
-            };
-            match answers.recv_timeout(patience.min(left())) {
-                Ok((at, Ok(true))) => {
-                    list.record(at, true);
-                    let knows_leader = true;
-                    return Ok(Found { at, knows_leader });
-                }
-                Ok((at, Ok(false))) => leaderless = leaderless.or(Some(at)),
-                Ok((at, Err(cause))) => causes[at] = cause,
-                Err(_) if unprobed.peek().is_some() => continue,
-                Err(_) => break,
-            }
-            under_way -= 1;
-        }
-        let knows_leader = false;
-        leaderless.map(|at| Found { at, knows_leader }).ok_or_else(|| {
-            let mut why = format!("no server answers at any address of {LIST}. Check that the agents run, and correct the list:");
-            for (endpoint, cause) in list.endpoints.iter().zip(causes) {
-                why += &format!("\n  {}: {cause}", endpoint.address.name());
-            }
-            CliError(why)
-        })
-    }
-
-    /// Whether this client's agent names a leader, or why it does not answer.
-    fn probe(&self, timeout: Duration) -> Result<bool, String> {
-        let url = format!("{}/v1/status/leader", self.endpoint.address.base());
-        let request = self.signed(self.agent().get(url)).config();
-        let called = request.timeout_global(Some(timeout)).build().call();
-        let answer = called.and_then(|mut response| {
-            let leader = response.body_mut().read_to_vec()?;
-            Ok(match response.status().as_u16() {
-                200 => leader.trim_ascii() != b"\"\"",
-                // A proxy or `http_config` may refuse only this route.
-                status => matches!(status, 401 | 403),
-            })
-        });
-        answer.map_err(|error| {
-            self.endpoint.reload();
-            tls::trouble(&error, self.tls_remedy).unwrap_or_else(|| error.to_string())
-        })
     }
 }
 

@@ -250,7 +250,7 @@ impl Client {
         wait: Duration,
     ) -> Result<Reply, CliError> {
         // Servers add up to a sixteenth.
-        self.get_within(path, query, wait + wait / 16 + self.timeout)
+        self.get_or_leave(path, query, wait + wait / 16 + self.timeout)
     }
 
     /// GETs an endless stream; returns its body once the server has started the response.

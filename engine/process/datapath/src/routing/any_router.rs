@@ -16,7 +16,9 @@ use curia_membership::{
 use curia_query::acl::Resolved;
 use curia_registry::request::{AgentReply, AgentRequest};
 use either::Either;
-use wire::{ClusterStatus, Failure, FailureKind, PeerSet, Query, ShardId};
+use wire::{
+    ClusterStatus, Failure, FailureKind, PeerSet, Query, ShardId, incarnation::Affiliation,
+};
 
 use super::{client_router::ClientRouter, process::Process, router::Router};
 use crate::{driver::event_loop::EventLoop, reply::rows::Rows};
@@ -101,6 +103,7 @@ impl ClusterView for AnyRouter {
         fn is_replayed() -> bool;
         fn is_stalled() -> bool;
         fn is_outdated() -> bool;
+        fn affiliation() -> Option<Affiliation>;
     }
 }
 

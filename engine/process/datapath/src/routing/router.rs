@@ -32,13 +32,14 @@ use curia_membership::{
 use curia_query::{acl::Resolved, spanning::prefix_of};
 use curia_registry::events::UserEvent;
 use curia_runtime::{
+    clock::boottime_ns,
     pacing::{self, Work},
     requester, timer,
 };
 use curia_shard::{Event, OLD_AFTER_NS, Request, follower_may_answer};
 use wire::{
     ClusterStatus, Failure, FailureKind, FrameKind, Index, KvVerb, PeerSet, Placement, Query,
-    QueryBody, ReadMode, ReplyBody, ShardId, Wait,
+    QueryBody, ReadMode, ReplyBody, ShardId, Wait, incarnation::Affiliation,
 };
 
 use super::{
@@ -220,6 +221,11 @@ impl Router {
         let mut info = self.process().info.borrow_mut();
         info.shards = placement.shards();
         info.depths = placement.depths().clone();
+    }
+
+    /// When the state of the system shard was last known to be current; 0 for never.
+    pub(crate) fn current_ns(&self) -> u64 {
+        boottime_ns().saturating_sub(self.ages().age_ns(ShardId(0)))
     }
 
     pub(crate) fn ages(&self) -> &Ages {
@@ -737,5 +743,10 @@ impl ClusterView for Router {
 
     fn is_outdated(&self) -> bool {
         self.0.event_loop.directory().is_outdated()
+    }
+
+    fn affiliation(&self) -> Option<Affiliation> {
+        let current_ns = self.current_ns();
+        (self.0.event_loop.directory()).with(|directory| directory.affiliation(current_ns))
     }
 }

@@ -18,7 +18,6 @@ use bytes::BytesMut;
 use curia_link::LocalFuture;
 use curia_membership::{CertificateRequest, Details, Greeting, LinkDetails, floor};
 use curia_runtime::{
-    clock::boottime_ns,
     dial::DialError,
     fd_limit,
     log_throttle::{LogThrottle, left_out},
@@ -31,7 +30,8 @@ use curia_runtime::{
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use socket2::{Socket, TcpKeepalive};
 use wire::{
-    Bootstrap, BootstrapAnswer, Frame, FrameDecoder, FrameKind, Member, Role, ShardId, limits,
+    Bootstrap, BootstrapAnswer, Frame, FrameDecoder, FrameKind, Member, Role,
+    incarnation::Affiliation, limits,
 };
 
 use super::{
@@ -417,7 +417,7 @@ impl RpcListener {
         details.is_outdated = self.greeter.directory.is_outdated();
         if let Phase::Serving(serving) = &*self.phase() {
             let report = serving.router.client_agents().server_report();
-            let current_ns = boottime_ns().saturating_sub(serving.router.ages().age_ns(ShardId(0)));
+            let current_ns = serving.router.current_ns();
             details.second_clusters = self
                 .greeter
                 .directory
@@ -432,6 +432,15 @@ impl RpcListener {
         });
         // The dialler logs the refusal.
         admitted.map_err(End::Forming)
+    }
+
+    /// What this server tells clients about its cluster, also before it serves them.
+    pub(super) fn affiliation(&self) -> Option<Affiliation> {
+        let current_ns = match &*self.phase() {
+            Phase::Serving(serving) => serving.router.current_ns(),
+            _ => 0,
+        };
+        (self.greeter.directory).with(|directory| directory.affiliation(current_ns))
     }
 
     /// Learns from a greeting. Returns the answer, and whether the other side is a peer.
@@ -456,7 +465,10 @@ impl RpcListener {
         }
         let mut own = self.greeter.greeting(hello.role);
         match (hello.role, &mut own.details) {
-            (Role::Client, details) => *details = None,
+            (Role::Client, details) => {
+                *details = None;
+                own.hello.affiliation = self.affiliation();
+            }
             (Role::Peer, Some(details)) => details.refusal = admitted.clone().err(),
             _ => {}
         }

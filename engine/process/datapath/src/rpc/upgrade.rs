@@ -7,7 +7,7 @@
 //!
 //! As at the server port, a client's Hello may name a *lane*. Its connection then moves to that executor.
 //!
-//! Invariant: the sender is a client, whatever its Hello claims. It learns nothing of the servers but the leader's address.
+//! Invariant: the sender is a client, whatever its Hello claims. It learns no server's address but the leader's.
 
 use std::{
     io,
@@ -184,6 +184,7 @@ impl RpcListener {
             shards: own.shards,
             depths: own.depths,
             has_state: true,
+            affiliation: self.affiliation(),
             ..Hello::default()
         };
         Ok((serving, hello))

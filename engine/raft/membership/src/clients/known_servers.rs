@@ -13,81 +13,33 @@
 //!
 //! Other lines are ignored. A file of release 0.2 has only the addresses.
 
-use core::{fmt, net::SocketAddr, time::Duration};
+use core::{net::SocketAddr, time::Duration};
 
-use wire::{ClusterId, Member, PeerSet, Uuid};
+use wire::{
+    Member, PeerSet,
+    incarnation::{Incarnation, LEADERLESS_HOLD, Witness},
+};
 
-use crate::{Details, Greeting, LEADERLESS_HOLD};
+use crate::{Details, Greeting};
 
 /// The name of the file in the data directory.
 pub const KNOWN_SERVERS_FILE: &str = "known-servers";
 /// Clusters that a client remembers having left.
 const FORMER_CLUSTERS_MAX: usize = 16;
 
-/// A cluster and its recovery epoch. Each outage recovery of a cluster begins another incarnation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Incarnation {
-    /// The cluster.
-    pub cluster: ClusterId,
-    /// Its [recovery epoch](crate::recovery), whose upper half counts the recoveries.
-    pub epoch: u64,
-}
-
-impl Incarnation {
-    /// That of the sender of a greeting.
-    pub(crate) fn of(greeting: &Greeting) -> Self {
-        Self {
-            cluster: greeting.hello.cluster_id,
-            epoch: system_set(greeting).epoch,
+impl Greeting {
+    /// The cluster of its sender.
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        Incarnation {
+            cluster: self.hello.cluster_id,
+            epoch: system_set(self).epoch,
         }
-    }
-
-    /// The text that [`Self::parse`] reads.
-    pub(crate) fn encode(&self) -> String {
-        format!("{} {:x}", self.cluster, self.epoch)
-    }
-
-    /// Whether `answers` show that it has a leader, or the voters to elect one.
-    fn is_running(&self, answers: &[ServerAnswer]) -> bool {
-        let servers = || answers.iter().filter(|answer| answer.incarnation == *self);
-        let has_answered = |voter: &&SocketAddr| servers().any(|server| server.is_from(voter));
-        servers().any(|server| {
-            server.has_leader
-                || 2 * server.voters.iter().filter(has_answered).count() > server.voters.len()
-        })
-    }
-
-    /// Whether one of its servers has seen `other` beside it, while it worked.
-    fn has_worked_beside(&self, other: &Self, answers: &[ServerAnswer]) -> bool {
-        let mut servers = answers.iter().filter(|answer| answer.incarnation == *self);
-        servers.any(|server| server.second_clusters.contains(other))
-    }
-
-    fn is_older_than(&self, other: &Self) -> bool {
-        self.cluster == other.cluster && self.epoch >> 32 < other.epoch >> 32
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let (cluster, epoch) = text.split_once(' ')?;
-        Some(Self {
-            cluster: Uuid::parse(cluster)?,
-            epoch: u64::from_str_radix(epoch, 16).ok()?,
-        })
     }
 }
 
 fn system_set(greeting: &Greeting) -> PeerSet {
     let sets = greeting.details.iter().flat_map(Details::peer_sets);
     sets.flatten().next().unwrap_or_default()
-}
-
-impl fmt::Display for Incarnation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.epoch {
-            0 => write!(f, "cluster {}", self.cluster),
-            epoch => write!(f, "cluster {} (recovery epoch {epoch:x})", self.cluster),
-        }
-    }
 }
 
 /// What a server has told a client that dialled it.
@@ -132,7 +84,7 @@ impl ServerAnswer {
         Self {
             address,
             advertised: hello.address.parse().unwrap_or(address),
-            incarnation: Incarnation::of(greeting),
+            incarnation: greeting.incarnation(),
             members: hello.members.iter().filter_map(address_of).collect(),
             voters: voters.filter_map(address_of).collect(),
             has_leader: !hello.leader.is_empty(),
@@ -156,6 +108,21 @@ impl ServerAnswer {
             self.is_from(it) || self.members.contains(it) || self.departed.contains(it)
         };
         addresses.iter().filter(is_listed).count()
+    }
+}
+
+impl Witness for ServerAnswer {
+    fn incarnation(&self) -> Incarnation {
+        self.incarnation
+    }
+
+    fn second_clusters(&self) -> &[Incarnation] {
+        &self.second_clusters
+    }
+
+    fn shows_quorum(&self, fellows: &[&Self]) -> bool {
+        let has_answered = |voter: &&SocketAddr| fellows.iter().any(|fellow| fellow.is_from(voter));
+        self.has_leader || 2 * self.voters.iter().filter(has_answered).count() > self.voters.len()
     }
 }
 
@@ -402,8 +369,10 @@ impl KnownServers {
         answers: &[ServerAnswer],
         leaderless_for: Duration,
     ) -> bool {
-        let has_worked = |own: Incarnation| own.has_worked_beside(&answer.incarnation, answers);
-        leaderless_for >= LEADERLESS_HOLD && !self.own.is_some_and(has_worked)
+        match self.own {
+            Some(own) => own.gives_way_to(&answer.incarnation, answers, leaderless_for),
+            None => leaderless_for >= LEADERLESS_HOLD,
+        }
     }
 
     /// Whether most of the client's servers answer as members of the cluster of `answer`.
@@ -439,6 +408,8 @@ impl KnownServers {
 
 #[cfg(test)]
 mod tests {
+    use wire::Uuid;
+
     use super::*;
 
     const A: Incarnation = incarnation(0xa, 0, 0);

@@ -34,7 +34,7 @@ mod tests;
 use std::time::Duration;
 
 pub use cluster_updates::{CHANGED_TAGS_MAX, ClusterUpdates, PendingUpdate, UpdateCursor};
-pub use known_servers::{Choice, Incarnation, KNOWN_SERVERS_FILE, KnownServers, ServerAnswer};
+pub use known_servers::{Choice, KNOWN_SERVERS_FILE, KnownServers, ServerAnswer};
 pub use last_heard::LastHeard;
 pub use liveness::{Fleet, Liveness, Timeouts, Verdict};
 pub use messages::{
@@ -43,6 +43,7 @@ pub use messages::{
 };
 pub use nodes::{ClientNode, ClientNodes, RECONNECT_TIMEOUT_KEY, Scan, serf_health};
 pub use presence::Presence;
+pub use wire::incarnation::Incarnation;
 
 /// The time between two heartbeats of a client.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);

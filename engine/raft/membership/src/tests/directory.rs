@@ -3,7 +3,7 @@
 use wire::{Hello, Role, ShardId};
 
 use super::*;
-use crate::{Admission, Directory, Greeting, LEADERLESS_HOLD, clients::Incarnation};
+use crate::{Admission, Directory, Greeting, LEADERLESS_HOLD};
 
 fn directory(own: &str, process: u64, set: &PeerSet) -> Directory {
     let mut directory = Directory::new(id(own), process);
@@ -372,7 +372,10 @@ fn a_cluster_that_was_met_before_the_state_was_last_current_is_a_second_one() {
     assert_eq!(a.servers_of_other_clusters(MINUTE_NS), ["b at b:8300"]);
     assert_eq!(a.servers_of_other_clusters(2 * MINUTE_NS), [""; 0]);
     assert_eq!(a.second_clusters(5), [""; 0]);
-    assert_eq!(a.second_clusters(6), [Incarnation::of(&theirs).encode()]);
+    assert_eq!(a.second_clusters(6), [theirs.incarnation().encode()]);
+    let told = a.affiliation(6).unwrap();
+    assert_eq!((told.voters, told.voter), (3, a.own()));
+    assert_eq!(told.second_clusters, [theirs.incarnation()]);
 }
 
 /// The greeting of a server that knows a leader.

@@ -60,7 +60,9 @@ impl Backup {
         let mut file = files::scratch(&self.scratch_path)?;
         let client = self.client.clone().with_timeout(SERVER_TIMEOUT);
         let client = client.with_max_stale(STATE_AGE_MAX);
-        let (_, mut body) = client.download("/v1/snapshot").map_err(|error| error.0)?;
+        let (_, mut body) = client
+            .download_or_leave("/v1/snapshot")
+            .map_err(|error| error.0)?;
         io::copy(&mut cancel.reader(&mut body), &mut file).map_err(|error| {
             let folder = self.scratch_path.display();
             format!("cannot download the snapshot to {folder}: {error}")
