@@ -96,6 +96,7 @@ fn replies(c: &mut Criterion) {
         last_contact_ms: 0,
         more: false,
         filtered: false,
+        nothing_readable: false,
         body: ReplyBody::Written {
             ok: true,
             index: Index(7),

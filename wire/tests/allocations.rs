@@ -189,6 +189,7 @@ fn the_write_path_does_not_allocate() {
         last_contact_ms: 0,
         more: false,
         filtered: false,
+        nothing_readable: false,
         body: ReplyBody::Written {
             ok: true,
             index: Index(7),

@@ -278,6 +278,7 @@ fn reply(reply: &Reply) -> Value {
     json!({
         "index": reply.index.0, "known_leader": reply.known_leader, "last_contact_ms": reply.last_contact_ms,
         "more": reply.more, "body_type": body_type, "body": body, "filtered": reply.filtered,
+        "nothing_readable": reply.nothing_readable,
     })
 }
 

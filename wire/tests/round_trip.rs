@@ -82,7 +82,7 @@ proptest! {
 
     #[test]
     fn borrowed_rows(rows in strategies::rows(), index in strategies::index()) {
-        let meta = ReplyMeta { index, known_leader: true, last_contact_ms: 1, more: true, filtered: true };
+        let meta = ReplyMeta { index, known_leader: true, last_contact_ms: 1, more: true, filtered: true, nothing_readable: true };
         let mut out = BytesMut::new();
         let borrowed = rows.iter().map(|row| (row.borrow(), row.ttl_ms));
         encode_rows_reply_with_ttls(ShardId(1), RequestId(2), &meta, borrowed, &mut out);

@@ -90,6 +90,7 @@ fn reply(body: ReplyBody) -> Reply {
         last_contact_ms: 0,
         more: false,
         filtered: false,
+        nothing_readable: false,
         body,
     }
 }

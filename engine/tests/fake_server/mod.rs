@@ -216,6 +216,7 @@ impl Conversation {
             last_contact_ms: 0,
             more,
             filtered: false,
+            nothing_readable: false,
             body,
         };
         self.say(FrameKind::Reply, request, reply.encode());

@@ -236,6 +236,7 @@ impl Mock {
             last_contact_ms: 0,
             more: false,
             filtered: false,
+            nothing_readable: false,
             body,
         }
     }

@@ -5876,6 +5876,7 @@ impl<'a> Reply<'a> {
   pub const VT_BODY_TYPE: ::flatbuffers::VOffsetT = 12;
   pub const VT_BODY: ::flatbuffers::VOffsetT = 14;
   pub const VT_FILTERED: ::flatbuffers::VOffsetT = 16;
+  pub const VT_NOTHING_READABLE: ::flatbuffers::VOffsetT = 18;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -5890,6 +5891,7 @@ impl<'a> Reply<'a> {
     builder.add_last_contact_ms(args.last_contact_ms);
     builder.add_index(args.index);
     if let Some(x) = args.body { builder.add_body(x); }
+    builder.add_nothing_readable(args.nothing_readable);
     builder.add_filtered(args.filtered);
     builder.add_body_type(args.body_type);
     builder.add_more(args.more);
@@ -5946,6 +5948,13 @@ impl<'a> Reply<'a> {
     // Created from valid Table for this object
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(Reply::VT_FILTERED, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn nothing_readable(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Reply::VT_NOTHING_READABLE, Some(false)).unwrap()}
   }
   #[inline]
   #[allow(non_snake_case)]
@@ -6109,6 +6118,7 @@ impl ::flatbuffers::Verifiable for Reply<'_> {
         }
      })?
      .visit_field::<bool>("filtered", Self::VT_FILTERED, false)?
+     .visit_field::<bool>("nothing_readable", Self::VT_NOTHING_READABLE, false)?
      .finish();
     Ok(())
   }
@@ -6121,6 +6131,7 @@ pub struct ReplyArgs {
     pub body_type: ReplyBody,
     pub body: Option<::flatbuffers::WIPOffset<::flatbuffers::UnionWIPOffset>>,
     pub filtered: bool,
+    pub nothing_readable: bool,
 }
 impl<'a> Default for ReplyArgs {
   #[inline]
@@ -6133,6 +6144,7 @@ impl<'a> Default for ReplyArgs {
       body_type: ReplyBody::NONE,
       body: None,
       filtered: false,
+      nothing_readable: false,
     }
   }
 }
@@ -6169,6 +6181,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReplyBuilder<'a, 'b, A> {
   #[inline]
   pub fn add_filtered(&mut self, filtered: bool) {
     self.fbb_.push_slot::<bool>(Reply::VT_FILTERED, filtered, false);
+  }
+  #[inline]
+  pub fn add_nothing_readable(&mut self, nothing_readable: bool) {
+    self.fbb_.push_slot::<bool>(Reply::VT_NOTHING_READABLE, nothing_readable, false);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ReplyBuilder<'a, 'b, A> {
@@ -6263,6 +6279,7 @@ impl ::core::fmt::Debug for Reply<'_> {
         },
       };
       ds.field("filtered", &self.filtered());
+      ds.field("nothing_readable", &self.nothing_readable());
       ds.finish()
   }
 }

@@ -84,4 +84,4 @@ pub use transfer::{EntriesChunk, EntriesFetch, SnapshotChunk, SnapshotFetch, Wir
 pub use txn::{TxnError, TxnErrorCode, TxnOp, TxnOps, TxnResult, TxnVerb};
 pub use txn_args::{Addition, Ttl, TxnArgs};
 pub use watch::{ChangeOp, Cursor, KvChange, KvChanges, WatchFrom};
-pub use watch_cursor::{InvalidCursor, WatchCursor, WatchPlace};
+pub use watch_cursor::{InvalidCursor, WatchCursor, WatchPlace, WatchedKeys};

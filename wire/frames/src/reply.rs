@@ -245,8 +245,10 @@ pub struct Reply {
     pub last_contact_ms: u64,
     /// Further pieces follow under the same request id.
     pub more: bool,
-    /// Rows were left out, in this piece or an earlier one, that the caller's token may not see.
+    /// ACLs may have hidden rows. For keys, this follows from the rules of the caller's token alone.
     pub filtered: bool,
+    /// The token's rules allow no key under the prefix of a listing. The anonymous token gets this mark too.
+    pub nothing_readable: bool,
     /// The answer.
     pub body: ReplyBody,
 }
@@ -262,8 +264,10 @@ pub struct ReplyMeta {
     pub last_contact_ms: u64,
     /// Further pieces follow under the same request id.
     pub more: bool,
-    /// Rows were left out that the caller's token may not see.
+    /// As [`Reply::filtered`].
     pub filtered: bool,
+    /// As [`Reply::nothing_readable`].
+    pub nothing_readable: bool,
 }
 
 type Body = (fb::ReplyBody, WIPOffset<UnionWIPOffset>);
@@ -278,6 +282,7 @@ impl Reply {
             last_contact_ms: reply.last_contact_ms(),
             more: reply.more(),
             filtered: reply.filtered(),
+            nothing_readable: reply.nothing_readable(),
             body: ReplyBody::read(bytes, &reply)?,
         })
     }
@@ -311,6 +316,7 @@ impl Reply {
             last_contact_ms: self.last_contact_ms,
             more: self.more,
             filtered: self.filtered,
+            nothing_readable: self.nothing_readable,
         }
     }
 
@@ -362,6 +368,7 @@ fn finish(builder: &mut Builder, meta: &ReplyMeta, (body_type, body): Body) {
         body_type,
         body: Some(body),
         filtered: meta.filtered,
+        nothing_readable: meta.nothing_readable,
     };
     let reply = fb::Reply::create(builder, &args);
     builder.finish_minimal(reply);

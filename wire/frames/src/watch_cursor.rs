@@ -7,18 +7,56 @@
 //! ```
 //!
 //! The ids of the HTTP stream and the cursors of all clients have this form, so each resumes the others' watches.
+//! The origin also names the [watched keys](WatchedKeys), so that a watch of other keys starts over.
 
 use std::{fmt, str::FromStr};
+
+use xxhash_rust::xxh64::xxh64;
 
 use crate::{
     Cursor, Index,
     limits::{INDEX_MAX, SHARDS_MAX},
 };
 
+/// A digest of the key or prefix of a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WatchedKeys(u64);
+
+impl WatchedKeys {
+    /// That of the keys that begin with `prefix`, or with `exact` of that key alone.
+    pub fn new(prefix: &[u8], exact: bool) -> Self {
+        Self(xxh64(&[&[u8::from(exact)], prefix].concat(), 0))
+    }
+
+    /// The origin of a place, for that of a [reply](crate::KvChanges::origin).
+    pub fn origin(self, of_reply: u64) -> u64 {
+        of_reply ^ self.0
+    }
+
+    /// Whether a watch of these keys can go on from a stored origin. `own` is its present [origin](Self::origin).
+    /// Release 0.10 has stored that of the reply, which names no keys.
+    pub fn resumes(self, stored: u64, own: u64) -> bool {
+        stored == own || self.origin(stored) == own
+    }
+
+    /// The same for the places of all shards.
+    pub fn resumes_all(
+        self,
+        stored: &[WatchPlace],
+        own: impl ExactSizeIterator<Item = WatchPlace>,
+    ) -> bool {
+        stored.len() == own.len()
+            && stored
+                .iter()
+                .zip(own)
+                .all(|(stored, own)| self.resumes(stored.origin, own.origin))
+    }
+}
+
 /// A cursor, and the history that it belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchPlace {
-    /// As [`KvChanges::origin`](crate::KvChanges::origin).
+    /// The history and the watched keys; see [`WatchedKeys::origin`].
     pub origin: u64,
     /// The position in that history.
     pub cursor: Cursor,
@@ -100,6 +138,21 @@ impl std::error::Error for InvalidCursor {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Programs store these origins, and the Go client computes the same.
+    #[test]
+    fn an_origin_names_the_watched_keys() {
+        let keys = WatchedKeys::new(b"app/", false);
+        let own = keys.origin(7);
+        assert_eq!(own, 0x7c71_0dc2_0f9d_1091);
+        assert_eq!(
+            WatchedKeys::new(b"app/", true).origin(7),
+            0x74ef_ed56_7721_c8b8
+        );
+        assert!(keys.resumes(own, own) && keys.resumes(7, own));
+        assert!(!keys.resumes(WatchedKeys::new(b"app/a/", false).origin(7), own));
+        assert!(!keys.resumes(8, own));
+    }
 
     #[test]
     fn only_what_was_written_is_read() {

@@ -29,6 +29,7 @@ pub(crate) fn encode(reply: &Reply) -> Option<[u8; BYTES]> {
         last_contact_ms: 0,
         more: false,
         filtered: false,
+        nothing_readable: false,
         body:
             ReplyBody::Written {
                 ok: true,
@@ -61,6 +62,7 @@ mod tests {
             last_contact_ms: 0,
             more: false,
             filtered: false,
+            nothing_readable: false,
             body: ReplyBody::Written {
                 ok: true,
                 index: Index(written),

@@ -246,6 +246,7 @@ pub fn reply(body: ReplyBody) -> Reply {
         last_contact_ms: 3,
         more: matches!(body, ReplyBody::Rows(_)),
         filtered: false,
+        nothing_readable: false,
         body,
     }
 }

@@ -319,14 +319,15 @@ pub fn reply() -> impl Strategy<Value = Reply> {
         changes().prop_map(ReplyBody::Changes),
         any::<u64>().prop_map(ReplyBody::Count),
     ];
-    let flags = (any::<bool>(), any::<bool>(), any::<bool>());
+    let flags = any::<[bool; 4]>();
     (index(), any::<u64>(), flags, body).prop_map(
-        |(index, last_contact_ms, (known_leader, more, filtered), body)| Reply {
+        |(index, last_contact_ms, [known_leader, more, filtered, nothing_readable], body)| Reply {
             index,
             known_leader,
             last_contact_ms,
             more,
             filtered,
+            nothing_readable,
             body,
         },
     )

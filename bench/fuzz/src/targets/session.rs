@@ -192,6 +192,7 @@ impl Script {
             last_contact_ms: 0,
             more: kind == 1 && !is_write,
             filtered: false,
+            nothing_readable: false,
             body,
         };
         if reply.more {

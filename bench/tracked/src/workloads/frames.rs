@@ -46,6 +46,7 @@ pub fn client() -> Measured {
         last_contact_ms: 0,
         more: false,
         filtered: false,
+        nothing_readable: false,
         body: ReplyBody::Written {
             ok: true,
             index,

@@ -354,6 +354,7 @@ mod tests {
             last_contact_ms: 0,
             more,
             filtered: false,
+            nothing_readable: false,
             body: ReplyBody::Rows(Vec::new()),
         }
         .into()

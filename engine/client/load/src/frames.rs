@@ -267,6 +267,7 @@ mod tests {
             last_contact_ms: 0,
             more: false,
             filtered: false,
+            nothing_readable: false,
             body,
         }
     }

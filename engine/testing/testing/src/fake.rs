@@ -643,6 +643,7 @@ impl ServerRequests for Fake {
             last_contact_ms: if is_stale { state.last_contact_ms } else { 0 },
             more: false,
             filtered: false,
+            nothing_readable: false,
         };
         state.gets_here += 1;
         // The service gets a long value again with `read`, which lists it.

@@ -58,6 +58,7 @@ pub(super) fn refusal(why: &str) -> BytesMut {
         last_contact_ms: 0,
         more: false,
         filtered: false,
+        nothing_readable: false,
         body: ReplyBody::Failed(Failure::new(FailureKind::Forbidden, why)),
     };
     let mut bytes = BytesMut::new();

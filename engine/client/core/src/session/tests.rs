@@ -167,6 +167,7 @@ fn reply(body: ReplyBody, more: bool) -> Reply {
         last_contact_ms: 0,
         more,
         filtered: false,
+        nothing_readable: false,
         body,
     }
 }

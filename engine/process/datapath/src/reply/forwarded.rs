@@ -28,7 +28,7 @@ const WANTED_POLL: Duration = Duration::from_millis(100);
 /// With less room in the budget, a result that is rendered as it is sent has short pieces; bytes.
 const LONG_PIECE_ROOM_BYTES: isize = 32 << 20;
 /// Why a result is dropped for an [overloaded](ReplySink::is_overloaded) requester.
-const UNREAD: &str =
+pub(crate) const UNREAD: &str =
     "this connection has too many unread replies; read them, or ask for less at a time";
 
 /// Where the pieces of an answer go.
@@ -267,7 +267,7 @@ fn txn_bytes(result: &TxnAnswer) -> usize {
 }
 
 /// Whether a result may hold memory of its own, and does not only refer to this executor's state.
-fn is_copy(body: &AnswerBody<Rows>) -> bool {
+pub(crate) fn is_copy(body: &AnswerBody<Rows>) -> bool {
     match body {
         AnswerBody::Rows(rows) => matches!(rows, Rows::Remote { .. } | Rows::Merged(_)),
         AnswerBody::Txn(result) => result.is_copy(),
@@ -298,6 +298,7 @@ pub async fn relay_answer(answer: Answer<Rows>, sink: &impl ReplySink) {
         last_contact_ms: answer.last_contact_ms,
         more,
         filtered: false,
+        nothing_readable: false,
         body,
     };
     let send = |more, body| sink.reply(piece(more, body));
@@ -389,6 +390,7 @@ pub fn without_meta(index: Index, body: ReplyBody) -> WireReply {
         last_contact_ms: 0,
         more: false,
         filtered: false,
+        nothing_readable: false,
         body,
     }
 }
@@ -408,7 +410,7 @@ pub fn over_bounds(what: &str) -> Failure {
     ))
 }
 
-fn busy(why: String) -> Failure {
+pub(crate) fn busy(why: String) -> Failure {
     let mut failure = Failure::new(FailureKind::Busy, why);
     failure.retry_after_ms = 100;
     failure

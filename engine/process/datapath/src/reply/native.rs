@@ -182,6 +182,7 @@ impl NativeSink {
             last_contact_ms: answer.last_contact_ms,
             more: false,
             filtered: false,
+            nothing_readable: false,
         };
         match answer.body {
             AnswerBody::Rows(Rows::List(list)) => self.list(meta, list).await,
@@ -304,6 +305,7 @@ fn with_meta(meta: ReplyMeta, body: ReplyBody) -> WireReply {
         last_contact_ms: meta.last_contact_ms,
         more: meta.more,
         filtered: meta.filtered,
+        nothing_readable: meta.nothing_readable,
         body,
     }
 }

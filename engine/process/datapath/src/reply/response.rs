@@ -89,6 +89,7 @@ impl From<ReadAnswer> for Response {
             last_contact_ms: read.last_contact_ms,
             more: false,
             filtered: false,
+            nothing_readable: false,
         };
         let cursor = |body| Self::Cursor(Box::new(answer(&meta, body)));
         let body = match read.body {
@@ -135,6 +136,7 @@ impl Whole {
             last_contact_ms: answer.last_contact_ms,
             more: false,
             filtered: false,
+            nothing_readable: false,
         };
         Some(Self::Read(meta, WholeBody::Listing(listing)))
     }

@@ -117,6 +117,7 @@ mod tests {
             last_contact_ms: 0,
             more: false,
             filtered: false,
+            nothing_readable: false,
             body: ReplyBody::Failed(Failure::new(FailureKind::Forbidden, "another cluster key")),
         };
         let mut bytes = BytesMut::new();
