@@ -6,6 +6,7 @@ mod audit_outcomes;
 mod current_consul;
 mod endpoints;
 mod explain;
+mod hidden_keys;
 mod initial_token;
 mod key_verbs;
 mod login;

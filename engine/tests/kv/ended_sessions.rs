@@ -247,6 +247,16 @@ fn a_token_sees_only_the_sessions_and_keys_that_it_may_read() {
         assert_eq!(get(query).json()["Sessions"], json!([]));
     }
     assert_eq!(get("key=secret/a").status, 403);
+
+    // A destroy is recorded only for its keys, so the record would tell of a hidden one.
+    let of_secret = holder(server, "seen", "disk", &["secret/b"]);
+    destroy(server, &of_secret);
+    until(200, &of_secret, || acl::get(server, ENDED, ROOT));
+    for session in [&*of_secret, "none"] {
+        let answer = get(&format!("session={session}"));
+        assert_eq!(answer.json()["Sessions"], json!([]));
+        assert_eq!(answer.header("x-consul-results-filtered-by-acls"), "true");
+    }
 }
 
 #[test]

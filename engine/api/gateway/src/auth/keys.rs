@@ -2,6 +2,8 @@
 //!
 //! A request for one key is allowed or denied. A listing omits the keys that the token may not read, unless
 //! `acl.enable_key_list_policy` makes the listing itself require a permission.
+//!
+//! Invariant: apart from its indexes, an answer is the same with and without the keys that its caller may not read.
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
@@ -10,7 +12,7 @@ use curia_state::name_end;
 use wire::{ChangeOp, Failure, KvChange, KvVerb, QueryBody, Select, TxnError, TxnOps, TxnVerb};
 
 use super::{forbidden, internal, principal::Principal, resolver::AclResolver};
-use crate::{Answer, AnswerBody, RowBatch, key_stream::KeyStream, txn_answer::TxnAnswer};
+use crate::{Answer, AnswerBody, key_stream::KeyStream};
 
 /// Authorizes a read of `key`, or with `many` of the prefix `key`.
 pub fn must_read(
@@ -23,6 +25,28 @@ pub fn must_read(
         false => principal.must(Resource::Key, key, Access::Read),
         true if acl_resolver.lists_need_list() => principal.must(Resource::Key, key, Access::List),
         true => Ok(()),
+    }
+}
+
+/// What a listing says about ACLs. It follows from the rules alone, or it would tell whether a hidden key has the prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ListingMarks {
+    /// The rules hide a part of the prefix, and the token [is told so](Principal::reports_filtering).
+    pub filtered: bool,
+    /// The rules allow no key under the prefix.
+    pub nothing_readable: bool,
+}
+
+impl ListingMarks {
+    /// Those of a listing of `prefix`.
+    pub fn of(principal: &Principal, prefix: &[u8]) -> Self {
+        if principal.may_read_prefix(prefix) {
+            return Self::default();
+        }
+        Self {
+            filtered: principal.reports_filtering(),
+            nothing_readable: !principal.may_read_some(prefix),
+        }
     }
 }
 
@@ -50,17 +74,6 @@ pub async fn count_visible(principal: &Principal, mut names: KeyStream) -> Resul
     Ok(count)
 }
 
-/// How much of a name in a listing is visible.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Visibility {
-    /// The key, or all keys in the folder.
-    All,
-    /// At least one key in the folder.
-    Part,
-    /// No key.
-    Nothing,
-}
-
 /// Recognises the folders of a listing: names that end with the first separator after the prefix. As in Consul, a
 /// folder is shown if it has a readable key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,24 +94,24 @@ impl Folders {
         }
     }
 
-    /// The visibility of a name. The rules usually decide it; for a partly hidden folder, `read` fetches its keys until
+    /// Whether a name is visible. The rules usually decide it; for a partly hidden folder, `read` fetches its keys until
     /// one is readable.
     pub async fn sees<R, F>(
         &self,
         principal: &Principal,
         name: &Bytes,
         read: impl Fn(QueryBody) -> F,
-    ) -> Result<Visibility, Failure>
+    ) -> Result<bool, Failure>
     where
         F: Future<Output = Result<Answer<R>, Failure>>,
     {
         let may = |key: &Bytes| principal.may(Resource::Key, key, Access::Read);
         let is_folder = name_end(name, self.prefix_length, &self.separator).is_some();
         match is_folder {
-            false if may(name) => return Ok(Visibility::All),
-            true if principal.may_read_prefix(name) => return Ok(Visibility::All),
+            false if may(name) => return Ok(true),
+            true if principal.may_read_prefix(name) => return Ok(true),
             true if principal.may_read_some(name) => {}
-            _ => return Ok(Visibility::Nothing),
+            _ => return Ok(false),
         }
         let mut start_after = Bytes::new();
         loop {
@@ -114,19 +127,19 @@ impl Folders {
             let mut last = None;
             while let Some(some) = keys.next().await? {
                 if some.iter().any(may) {
-                    return Ok(Visibility::Part);
+                    return Ok(true);
                 }
                 last = some.last().cloned();
             }
             match last {
                 Some(last) => start_after = last,
-                None => return Ok(Visibility::Nothing),
+                None => return Ok(false),
             }
         }
     }
 }
 
-/// Authorizes an operation on a key, with Consul's error text. A denied read is not an error: its result is filtered.
+/// Authorizes an operation on a key, with Consul's error text. A read is [narrowed](super::Narrowed) instead.
 pub fn check_key(principal: &Principal, verb: TxnVerb, key: &[u8]) -> Result<(), String> {
     let wanted = match verb {
         TxnVerb::Get | TxnVerb::GetOrEmpty | TxnVerb::GetTree | TxnVerb::GetRange => return Ok(()),
@@ -165,16 +178,6 @@ pub fn wrong_keys(principal: &Principal, ops: &TxnOps<'_>) -> Vec<TxnError> {
         })
     });
     wrong.collect()
-}
-
-/// Removes the unreadable rows of a transaction's result. Returns whether there were any.
-pub fn filter_rows(principal: &Principal, result: &mut TxnAnswer) -> bool {
-    if principal.is_anyone() {
-        return false;
-    }
-    let all = result.len();
-    result.retain(|key| principal.may(Resource::Key, key, Access::Read));
-    result.len() < all
 }
 
 /// Whether a watch may see a change. It sees a recursive delete if any key under the prefix is readable.

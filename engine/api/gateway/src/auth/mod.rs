@@ -6,6 +6,7 @@
 //!                                   ├── reads ─────────────► native reads, and what their results show
 //!                                   ├── prepared_queries ──► visibility of prepared queries
 //!                                   └── filter ────────────► visibility of the elements of a JSON result
+//! narrowed         the reads of a transaction, limited to readable keys
 //! watches          what a watch may see, and when that has changed
 //! renewals         the renewals that this server's own state permits
 //! derived          what is kept of a shared result for one token
@@ -38,6 +39,7 @@ mod key_ranges;
 mod keys;
 mod lookups;
 mod mode;
+mod narrowed;
 mod own_reads;
 mod prepared_queries;
 mod principal;
@@ -62,11 +64,12 @@ pub use endpoints::EndpointsFilter;
 pub use filter::{AclFilter, Filtered, sees_all, sees_none};
 pub use initial_token::{accessor_of, prepare_token_deletion};
 pub use keys::{
-    Folders, Visibility, check_key, count_visible, filter_rows, list_all, may_read_change,
-    must_change, must_read, wrong_keys,
+    Folders, ListingMarks, check_key, count_visible, list_all, may_read_change, must_change,
+    must_read, wrong_keys,
 };
 pub use lookups::TokenLookups;
 pub use mode::ReplicatedMode;
+pub use narrowed::{Narrowed, filter_results};
 pub use own_reads::ask;
 pub use prepared_queries::{
     Executed, ExecutedParts, executed, found, hides_secrets, must_explain, must_see,

@@ -12,13 +12,14 @@ use curia_query::{
     acl::View, catalog::About, shared::Listing,
 };
 use curia_state::KvQuery;
-use wire::{Failure, QueryBody, Select};
+use wire::{Failure, QueryBody, Select, WatchFrom};
 
 use super::{
     config_entries::config_entry,
     filter::{AclFilter, sees_all, sees_none},
     internal,
-    keys::{Folders, list_all, must_read},
+    keys::{Folders, ListingMarks, list_all, must_read},
+    narrowed::Narrowed,
     prepared_queries::{executed, found, hides_secrets, must_explain, must_see},
     principal::Principal,
     resolver::AclResolver,
@@ -32,6 +33,10 @@ pub struct AuthorizedRead {
     pub body: QueryBody,
     /// How its result is filtered.
     pub shown: Shown,
+    /// The marks of a listing of keys.
+    pub marks: ListingMarks,
+    /// What `body` is made of, if it is a transaction that was [narrowed](Self::narrow).
+    pub narrowed: Option<Box<Narrowed>>,
 }
 
 /// How a result is filtered.
@@ -43,8 +48,7 @@ pub enum Shown {
     Keys(u64),
     /// The same for key names and folders.
     Names(u64, Folders),
-    /// The number of readable keys. It is always marked as filtered, or the mark would reveal whether hidden keys lie
-    /// within the bounds.
+    /// The number of readable keys.
     Count,
     /// What passes the ACL filter, and whether that is [everything](sees_all).
     Filtered(AclFilter, bool),
@@ -70,6 +74,7 @@ impl AuthorizedRead {
         now_ns: u64,
     ) -> Result<Self, Failure> {
         let mut body = body.clone();
+        let mut marks = ListingMarks::default();
         let shown = match &mut body {
             QueryBody::KvGet { key } => {
                 must_read(acl_resolver, principal, key, false)?;
@@ -81,13 +86,22 @@ impl AuthorizedRead {
                 if principal.may_read_prefix(listing.prefix) {
                     Shown::Whole
                 } else {
+                    marks = ListingMarks::of(principal, listing.prefix);
                     let shown = listed(&listing);
                     list_all(&mut body);
                     shown
                 }
             }
-            QueryBody::KvWatch { prefix, exact, .. } => {
+            QueryBody::KvWatch {
+                prefix,
+                from,
+                exact,
+                ..
+            } => {
                 must_read(acl_resolver, principal, prefix, !*exact)?;
+                if *from == WatchFrom::Rows && !*exact {
+                    marks = ListingMarks::of(principal, prefix);
+                }
                 // Also for an exact key, because a leader of release 0.9 answers for the prefix.
                 match principal.may_read_prefix(prefix) {
                     true => Shown::Whole,
@@ -105,7 +119,21 @@ impl AuthorizedRead {
                 shown
             }
         };
-        Ok(Self { body, shown })
+        Ok(Self {
+            body,
+            shown,
+            marks,
+            narrowed: None,
+        })
+    }
+
+    /// Replaces a transaction by its narrowed form.
+    pub fn narrow(&mut self, narrowed: Box<Narrowed>) {
+        self.body = match self.body {
+            QueryBody::Txn(_) => QueryBody::Txn(narrowed.key_command()),
+            _ => QueryBody::Record(RecordQuery::Txn(narrowed.mixed()).encode()),
+        };
+        self.narrowed = Some(narrowed);
     }
 }
 

@@ -11,7 +11,7 @@ use curia_acl::{Access, Resource};
 use curia_runtime::timer::sleep;
 use wire::{Failure, FailureKind};
 
-use super::principal::Principal;
+use super::{keys::ListingMarks, principal::Principal};
 
 /// How often the permissions of an idle watch are checked.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,6 +32,14 @@ impl WatchScope {
     /// Whether any key may be hidden.
     pub fn hides_keys(self) -> bool {
         self.0 != 0
+    }
+
+    /// The marks of the watch whose scope this is.
+    pub fn marks(self, principal: &Principal, prefix: &[u8]) -> ListingMarks {
+        if !self.hides_keys() {
+            return ListingMarks::default();
+        }
+        ListingMarks::of(principal, prefix)
     }
 
     /// The origin of a shard's history as this scope shows it: the shard's own if no key is hidden. Never 0.

@@ -17,10 +17,10 @@ mod token;
 
 pub(crate) use agent::{check_check, check_path, check_places, check_service};
 pub(crate) use curia_gateway::auth::{
-    AclFilter, AclResolver, Executed, Filtered, Folders, Principal, Purpose, Rights,
-    SyncAuthorizer, Visibility, check_command, check_key, count_visible, executed, filter_rows,
-    found, hides_secrets, list_all, may_read_change, must_change, must_explain, must_read,
-    must_see, sees_none, selects_among_hidden, wrong_ops,
+    AclFilter, AclResolver, Executed, Filtered, Folders, ListingMarks, Narrowed, Principal,
+    Purpose, Rights, SyncAuthorizer, check_command, check_key, count_visible, executed,
+    filter_results, found, hides_secrets, list_all, may_read_change, must_change, must_explain,
+    must_read, must_see, sees_none, selects_among_hidden, wrong_ops,
 };
 pub(crate) use permissions::{
     Permission, of as need_of, of_fixed as need_of_fixed, reveals_secrets,

@@ -40,6 +40,7 @@ use super::{
     sse::EventsBody,
 };
 use crate::{
+    auth::ListingMarks,
     connection::{access_log::AccessLogLine, admission::Permit, socket::Serving},
     error::HttpError,
 };
@@ -48,6 +49,7 @@ const X_CONSUL_EFFECTIVE_CONSISTENCY: HeaderName =
     HeaderName::from_static("x-consul-effective-consistency");
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 const X_CONSUL_FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
+const X_CURIA_NOTHING_READABLE: HeaderName = HeaderName::from_static("x-curia-nothing-readable");
 
 /// Bytes of a result that are rendered before its response starts. The rest is streamed.
 pub(crate) const WHOLE_BYTES_MAX: usize = 256 * 1024;
@@ -219,6 +221,14 @@ impl<R: RowStream> Reply<R> {
             true => self.header(X_CONSUL_FILTERED, HeaderValue::from_static("true")),
             false => self,
         }
+    }
+
+    /// Sets the headers that say what the token's rules hide from a listing of keys.
+    pub(crate) fn marked(mut self, marks: ListingMarks) -> Self {
+        if marks.nothing_readable {
+            self = self.header(X_CURIA_NOTHING_READABLE, HeaderValue::from_static("true"));
+        }
+        self.filtered(marks.filtered)
     }
 
     /// Sets `X-Consul-Effective-Consistency`, as some of Consul's endpoints do.

@@ -5,7 +5,6 @@
 //! still gets its proper status.
 
 use std::{
-    cell::Cell,
     future::Future,
     pin::Pin,
     rc::Rc,
@@ -38,55 +37,21 @@ pub(crate) struct Listing<R: RowStream> {
     seen: RowFilter,
 }
 
-/// The ACL filter for rows, which records whether it hid any. `None` if all are visible.
-#[derive(Clone)]
-pub(crate) struct RowFilter(Option<Rc<FilterState>>);
-
-struct FilterState {
-    principal: Principal,
-    hidden: Cell<bool>,
-}
+/// The ACL filter for rows. `None` if all are visible.
+pub(crate) struct RowFilter(Option<Principal>);
 
 impl RowFilter {
     /// The filter for `principal`. `hides`: some rows may be hidden from it.
     pub(crate) fn new(principal: &Principal, hides: bool) -> Self {
-        Self(hides.then(|| {
-            Rc::new(FilterState {
-                principal: principal.clone(),
-                hidden: Cell::new(false),
-            })
-        }))
+        Self(hides.then(|| principal.clone()))
     }
 
     /// The next visible row of a batch, from `at` on.
     pub(crate) fn next(&self, batch: &impl RowBatch, at: usize) -> Option<usize> {
-        let Some(sifting) = &self.0 else {
+        let Some(principal) = &self.0 else {
             return (at < batch.len()).then_some(at);
         };
-        let may = |at: &usize| {
-            let key = batch.row(*at).key;
-            let may = sifting.principal.may(Resource::Key, key, Access::Read);
-            if !may {
-                sifting.hidden.set(true);
-            }
-            may
-        };
-        (at..batch.len()).find(may)
-    }
-
-    /// Assumes that the remaining rows include hidden ones.
-    pub(crate) fn assume_filtered(&self) {
-        if let Some(sifting) = &self.0 {
-            sifting.hidden.set(true);
-        }
-    }
-
-    /// Whether the response says that rows were filtered.
-    pub(crate) fn reports_filtered(&self) -> bool {
-        let is_filtered = |sifting: &Rc<FilterState>| {
-            sifting.hidden.get() && sifting.principal.reports_filtering()
-        };
-        self.0.as_ref().is_some_and(is_filtered)
+        (at..batch.len()).find(|at| principal.may(Resource::Key, batch.row(*at).key, Access::Read))
     }
 }
 

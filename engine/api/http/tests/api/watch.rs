@@ -61,7 +61,7 @@ fn a_watch_begins_with_the_rows_and_goes_on_with_each_change() {
         (&*synced.name, &synced.data["Index"]),
         ("synced", &13.into())
     );
-    assert_eq!(synced.id.as_deref(), Some("0000000000c0ffee-13"));
+    assert_eq!(synced.id, Some(id_of("w/", 13)));
 
     server.put("/v1/kv/w/c", "3");
     server.put("/v1/kv/other", "2");
@@ -70,9 +70,25 @@ fn a_watch_begins_with_the_rows_and_goes_on_with_each_change() {
     let set = next(&mut client);
     assert_eq!(set.what(), "change set w/c");
     assert_eq!(set.data["ModifyIndex"], 14);
-    assert_eq!(set.id.as_deref(), Some("0000000000c0ffee-14"));
+    assert_eq!(set.id, Some(id_of("w/", 14)));
     let reported = whats(&mut client, 2);
     assert_eq!(reported, ["change delete w/a", "change delete-tree w/"]);
+}
+
+/// The ID of a watch of `prefix` after an index.
+fn id_of(prefix: &str, index: u64) -> String {
+    let origin = wire::WatchedKeys::new(prefix.as_bytes(), false).origin(0xc0ffee);
+    format!("{origin:016x}-{index}")
+}
+
+#[test]
+fn an_id_that_release_0_10_has_stored_resumes() {
+    let server = lively();
+    server.put("/v1/kv/k", "1");
+    server.put("/v1/kv/k", "2");
+    let stored = [("Last-Event-ID", "0000000000c0ffee-11")];
+    let change = next(&mut watching(&server, "/v1/kv/k?watch", &stored));
+    assert_eq!((&*change.name, change.id), ("change", Some(id_of("k", 12))));
 }
 
 #[test]
@@ -94,7 +110,7 @@ fn a_watch_from_an_index_begins_behind_it() {
         progress.data,
         serde_json::json!({"Index": 14, "KnownLeader": true, "LastContact": 0})
     );
-    assert_eq!(progress.id.as_deref(), Some("0000000000c0ffee-14"));
+    assert_eq!(progress.id, Some(id_of("none", 14)));
 }
 
 #[test]
@@ -140,7 +156,7 @@ fn progress_is_sent_while_nothing_changes_and_its_id_advances() {
         last = client.event().unwrap();
         assert_eq!(last.name, "progress");
     }
-    assert_eq!(last.id.as_deref(), Some("0000000000c0ffee-12"));
+    assert_eq!(last.id, Some(id_of("k", 12)));
 }
 
 /// What was told is gone from the history, or is of another cluster, or of none.
@@ -158,6 +174,8 @@ fn a_watch_that_cannot_go_on_is_reset_and_ends() {
             "history of this server begins later",
         ),
         ("", "0000000000c0ffef-14", "of another cluster"),
+        ("", &id_of("k/a", 14), "another prefix"),
+        ("exact", &id_of("k", 14), "another prefix"),
         ("index=16", "", "ahead of the cluster's"),
         ("", "0000000000c0ffee-4000", "ahead of the cluster's"),
     ] {
@@ -345,7 +363,7 @@ fn a_watch_says_that_it_has_no_leader_before_it_breaks_off() {
     server.state().watch_failure = Some(failure(FailureKind::NoLeader, ""));
     let last = std::iter::from_fn(|| client.event()).last().unwrap();
     assert_eq!(last.data["KnownLeader"], false);
-    assert_eq!(last.id.as_deref(), Some("0000000000c0ffee-11"));
+    assert_eq!(last.id, Some(id_of("k", 11)));
     assert!(client.is_closed());
 }
 

@@ -14,17 +14,14 @@
 use std::{cell::Cell, rc::Rc};
 
 use bytes::Bytes;
-use curia_acl::{Access, Resource};
 use curia_fsm::{
     command::{ClassifiedCommand, CommandClass, LogCommand},
     records::RecordOp,
+    txn_catalog::MixedTxn,
 };
 use curia_gateway::{
     Answer, AnswerBody, ClusterRequests, ClusterView, auth,
-    auth::{
-        AclFilter, AclResolver, AuthorizedRead, Folders, Principal, Shown, Visibility, WatchScope,
-    },
-    key_stream::KeyStream,
+    auth::{AclResolver, AuthorizedRead, Narrowed, Principal, Shown, WatchScope},
 };
 use curia_query::{RecordQuery, txn};
 use curia_runtime::pacing::{self, Uncounted};
@@ -33,12 +30,15 @@ use futures_channel::oneshot;
 use futures_lite::FutureExt;
 use wire::{
     Command, Failure, FailureKind, Index, Query, QueryBody, ReadMode, Reply as WireReply,
-    ReplyBody, ShardId, TxnError, TxnResult, Wait,
+    ReplyBody, ShardId, TxnError, TxnOps, TxnResult, Wait, WatchFrom,
 };
 
+use super::visible::{self, MarkedSink};
 use crate::{
     reply::{
-        forwarded::{ReplySink, WriteResult, relay_answer, while_wanted, without_meta},
+        forwarded::{
+            ReplySink, UNREAD, WriteResult, busy, is_copy, relay_answer, while_wanted, without_meta,
+        },
         native::NativeSink,
         rows::Rows,
     },
@@ -138,21 +138,21 @@ impl NativeAuthorizer {
     async fn write(
         &self,
         shard: ShardId,
-        command: ClassifiedCommand,
+        mut command: ClassifiedCommand,
         sink: &NativeSink,
     ) -> Result<Option<WireReply>, Failure> {
         let principal = self.principal(ReadMode::Default).await?;
+        let mut narrowed = None;
         match command.content().map_err(invalid)? {
             LogCommand::Kv(kv) => auth::must_change(&principal, kv.verb, kv.key)?,
-            LogCommand::KvTxn(ops) => {
-                if let Some(failed) = failed_keys(auth::wrong_keys(&principal, &ops)) {
-                    return Ok(Some(failed));
-                }
-            }
+            LogCommand::KvTxn(ops) => match self.check_keys(&principal, &ops) {
+                Ok(txn) => narrowed = txn,
+                Err(errors) => return Ok(Some(failed_keys(errors))),
+            },
             LogCommand::Record(RecordOp::Txn(txn)) => {
-                let wrong = auth::wrong_ops(&self.router, &principal, &txn.ops).await?;
-                if let Some(failed) = failed_ops(&wrong) {
-                    return Ok(Some(failed));
+                match self.check_mixed(&principal, &txn).await? {
+                    Ok(txn) => narrowed = txn,
+                    Err(errors) => return Ok(Some(failed_ops(&errors))),
                 }
             }
             LogCommand::Record(op) => {
@@ -174,21 +174,30 @@ impl NativeAuthorizer {
                 ));
             }
         }
+        if let Some(narrowed) = &narrowed {
+            command = ClassifiedCommand::trusted(match command.class() {
+                CommandClass::KvTxn => narrowed.key_command(),
+                _ => RecordOp::Txn(narrowed.mixed()).encode(),
+            });
+        }
+        let narrowed = narrowed.as_deref();
         let mut deletions = sink.deletions.take();
         deletions.begin(self.router.events(), principal.accessor());
         sink.deletions.set(deletions);
         let mut written = self.router.write_for_client(shard, command).await?;
-        let hidden = match &mut written {
-            WriteResult::Txn(_, result) => auth::filter_rows(&principal, result),
+        let is_filtered = match &mut written {
+            WriteResult::Txn(_, result) => {
+                narrowed.is_some_and(|txn| txn.finish(&principal, result))
+            }
             WriteResult::Document(_, json) => {
-                let seen = AclFilter::Results.apply_acls(&principal, std::mem::take(json))?;
+                let seen = auth::filter_results(&principal, narrowed, std::mem::take(json))?;
                 *json = seen.json;
                 seen.filtered
             }
             _ => false,
         };
         let mut reply = written.reply(sink).await;
-        reply.filtered = hidden && principal.reports_filtering();
+        reply.filtered = is_filtered;
         Ok(Some(reply))
     }
 
@@ -205,15 +214,12 @@ impl NativeAuthorizer {
                 .confirm_for_secrets(&self.router, &self.secret, principal, query.mode)
                 .await?;
         }
-        if let Some(failed) = self.wrong_operations(&principal, &query.body).await? {
-            return Ok(Some(failed));
-        }
         let now_ns = auth::unix_time_ns();
-        let authorize = |principal: &Principal| {
-            AuthorizedRead::authorize(&self.acl_resolver, principal, &query.body, now_ns)
+        let mut asked = match self.check_read(&principal, &query.body, now_ns).await? {
+            Ok(asked) => asked,
+            Err(failed) => return Ok(Some(*failed)),
         };
-        let mut asked = authorize(&principal)?;
-        let ask = |wait, body| {
+        let ask = |shard, wait, body| {
             let query = Query {
                 wait,
                 body,
@@ -222,13 +228,41 @@ impl NativeAuthorizer {
             self.router.read_for_client(shard, query)
         };
         let first = principal.clone();
-        let waited = ask(query.wait, asked.body.clone());
+        let waited = async {
+            match &asked.body {
+                QueryBody::KvWatch {
+                    prefix,
+                    from: WatchFrom::Cursor(after),
+                    exact: false,
+                    of_shard,
+                } if asked.shown != Shown::Whole => {
+                    let ask = |wait, after| {
+                        let body = QueryBody::KvWatch {
+                            prefix: prefix.clone(),
+                            from: WatchFrom::Cursor(after),
+                            exact: false,
+                            of_shard: *of_shard,
+                        };
+                        ask(shard, wait, body)
+                    };
+                    Box::pin(visible::changes(&first, *after, query.wait, ask)).await
+                }
+                body => {
+                    ask(
+                        shard_of(asked.narrowed.as_deref(), shard),
+                        query.wait,
+                        body.clone(),
+                    )
+                    .await
+                }
+            }
+        };
         let mut answer = match &query.body {
             QueryBody::KvWatch { prefix, exact, .. } if query.waits() => {
                 let changed = async {
                     auth::scope_changed(&first, prefix, *exact, || self.principal(query.mode))
                         .await;
-                    ask(Wait::default(), asked.body.clone()).await
+                    ask(shard, Wait::default(), asked.body.clone()).await
                 };
                 Box::pin(waited.or(changed)).await?
             }
@@ -237,9 +271,13 @@ impl NativeAuthorizer {
         if query.waits() {
             // Permissions may have changed during the wait.
             principal = self.principal(query.mode).await?;
-            let now = authorize(&principal)?;
+            let now = match self.check_read(&principal, &query.body, now_ns).await? {
+                Ok(now) => now,
+                Err(failed) => return Ok(Some(*failed)),
+            };
             if now.body != asked.body {
-                answer = ask(Wait::default(), now.body.clone()).await?;
+                let shard = shard_of(now.narrowed.as_deref(), shard);
+                answer = ask(shard, Wait::default(), now.body.clone()).await?;
             }
             asked = now;
         }
@@ -267,38 +305,63 @@ impl NativeAuthorizer {
                 ..query
             })
         };
-        self.show(&principal, asked.shown, answer, read, sink)
-            .await?;
+        self.show(&principal, asked, answer, read, sink).await?;
         Ok(None)
     }
 
-    /// The answer to a read-only transaction with operations that the caller may not run.
-    async fn wrong_operations(
+    /// Authorizes and narrows a transaction on keys.
+    fn check_keys(&self, principal: &Principal, ops: &TxnOps<'_>) -> Checked {
+        let wrong = auth::wrong_keys(principal, ops);
+        if !wrong.is_empty() {
+            return Err(wrong);
+        }
+        Narrowed::of_keys(&self.router, principal, ops).map_err(|error| vec![error])
+    }
+
+    /// The same for a transaction with catalog operations.
+    async fn check_mixed(&self, principal: &Principal, txn: &MixedTxn) -> Result<Checked, Failure> {
+        let wrong = auth::wrong_ops(&self.router, principal, &txn.ops).await?;
+        if !wrong.is_empty() {
+            return Ok(Err(wrong));
+        }
+        Ok(Narrowed::of_mixed(&self.router, principal, txn).map_err(|error| vec![error]))
+    }
+
+    /// Authorizes a read. The inner error is the reply to a transaction with operations that the caller may not run.
+    async fn check_read(
         &self,
         principal: &Principal,
         body: &QueryBody,
-    ) -> Result<Option<WireReply>, Failure> {
-        match body {
+        now_ns: u64,
+    ) -> Result<Result<AuthorizedRead, Box<WireReply>>, Failure> {
+        let mut asked = AuthorizedRead::authorize(&self.acl_resolver, principal, body, now_ns)?;
+        let checked = match body {
             QueryBody::Txn(command) => match Command::decode(command).map_err(invalid)? {
-                Command::Txn(ops) => Ok(failed_keys(auth::wrong_keys(principal, &ops))),
+                Command::Txn(ops) => self.check_keys(principal, &ops).map_err(failed_keys),
                 _ => Ok(None),
             },
             QueryBody::Record(question) => match RecordQuery::decode(question).map_err(invalid)? {
                 RecordQuery::Txn(txn) => {
-                    let wrong = auth::wrong_ops(&self.router, principal, &txn.ops).await?;
-                    Ok(failed_ops(&wrong))
+                    let checked = self.check_mixed(principal, &txn).await?;
+                    checked.map_err(|errors| failed_ops(&errors))
                 }
                 _ => Ok(None),
             },
             _ => Ok(None),
+        };
+        match checked {
+            Ok(Some(narrowed)) => asked.narrow(narrowed),
+            Ok(None) => {}
+            Err(failed) => return Ok(Err(Box::new(failed))),
         }
+        Ok(Ok(asked))
     }
 
     /// Sends the part of an answer that the caller may see. `read` runs further queries with the same options.
     async fn show<F>(
         &self,
         principal: &Principal,
-        shown: Shown,
+        asked: AuthorizedRead,
         answer: Answer<Rows>,
         read: impl Fn(QueryBody) -> F,
         sink: &impl ReplySink,
@@ -306,13 +369,24 @@ impl NativeAuthorizer {
     where
         F: Future<Output = Result<Answer<Rows>, Failure>>,
     {
-        let keys = match shown {
+        let AuthorizedRead {
+            shown,
+            mut marks,
+            narrowed,
+            ..
+        } = asked;
+        let limit = match shown {
             Shown::Keys(0) | Shown::Names(0, _) => Some(u64::MAX),
             Shown::Keys(limit) | Shown::Names(limit, _) => Some(limit),
             _ => None,
         };
-        let mut hidden = false;
         let body = match answer.body {
+            AnswerBody::Document(text) if narrowed.is_some() => {
+                let document = Box::pin(text.whole()).await?;
+                let seen = auth::filter_results(principal, narrowed.as_deref(), document)?;
+                marks.filtered = seen.filtered;
+                AnswerBody::Document(seen.json.into())
+            }
             AnswerBody::Document(text) => {
                 let (acl_resolver, router) = (&self.acl_resolver, &self.router);
                 let seen = Box::pin(shown.document(acl_resolver, router, principal, text));
@@ -320,24 +394,21 @@ impl NativeAuthorizer {
                     return Ok(());
                 };
                 let (text, filtered) = seen?;
-                hidden = filtered;
+                marks.filtered = filtered && principal.reports_filtering();
                 AnswerBody::Document(text)
             }
             AnswerBody::Keys(names) => match shown {
                 Shown::Whole => AnswerBody::Keys(names),
                 Shown::Names(_, folders) => {
-                    let limit = keys.unwrap_or(u64::MAX);
-                    let seen = filter_names(principal, &folders, names, limit, read);
-                    let (names, filtered) = Box::pin(seen).await?;
-                    hidden = filtered;
-                    AnswerBody::Keys(names.into())
+                    let limit = limit.unwrap_or(u64::MAX);
+                    let seen = visible::names(principal, &folders, names, limit, read);
+                    AnswerBody::Keys(Box::pin(seen).await?.into())
                 }
                 Shown::Count => {
                     let counting = Box::pin(auth::count_visible(principal, names));
                     let Some(count) = while_wanted(sink, counting).await else {
                         return Ok(());
                     };
-                    hidden = true;
                     AnswerBody::Count(count?)
                 }
                 _ => {
@@ -346,7 +417,7 @@ impl NativeAuthorizer {
                 }
             },
             AnswerBody::Txn(mut result) => {
-                hidden = auth::filter_rows(principal, &mut result);
+                marks.filtered = narrowed.is_some_and(|txn| txn.finish(principal, &mut result));
                 AnswerBody::Txn(result)
             }
             AnswerBody::Changes(mut changes) => {
@@ -357,100 +428,50 @@ impl NativeAuthorizer {
             }
             body @ (AnswerBody::Rows(_) | AnswerBody::Count(_) | AnswerBody::Status(_)) => body,
         };
-        let sink = FilteredSink {
-            sink,
-            principal,
-            left: keys.map(Cell::new),
-            hidden: Cell::new(hidden),
-        };
-        relay_answer(Answer { body, ..answer }, &sink).await;
+        if sink.is_overloaded() && is_copy(&body) {
+            return Err(busy(UNREAD.to_owned()));
+        }
+        let sink = MarkedSink { sink, marks };
+        match (body, limit) {
+            (AnswerBody::Rows(rows), Some(limit)) => {
+                let piece = |more, body| WireReply {
+                    known_leader: answer.known_leader,
+                    last_contact_ms: answer.last_contact_ms,
+                    more,
+                    ..without_meta(answer.index, body)
+                };
+                Box::pin(visible::relay_rows(principal, rows, limit, piece, &sink)).await;
+            }
+            (body, _) => relay_answer(Answer { body, ..answer }, &sink).await,
+        }
         Ok(())
     }
 }
 
-/// The visible names up to a limit, and whether any before the last was hidden.
-async fn filter_names<F>(
-    principal: &Principal,
-    folders: &Folders,
-    mut names: KeyStream,
-    limit: u64,
-    read: impl Fn(QueryBody) -> F,
-) -> Result<(Vec<Bytes>, bool), Failure>
-where
-    F: Future<Output = Result<Answer<Rows>, Failure>>,
-{
-    let (mut seen, mut hidden) = (Vec::new(), false);
-    while let Some(some) = names.next().await? {
-        for name in some {
-            if seen.len() as u64 == limit {
-                return Ok((seen, hidden));
-            }
-            let sees = folders.sees(principal, &name, &read).await?;
-            hidden |= sees != Visibility::All;
-            if sees != Visibility::Nothing {
-                seen.push(name);
-            }
-        }
+/// The form of a transaction that is run, if it differs from the given one; or the errors of its refused operations.
+type Checked = Result<Option<Box<Narrowed>>, Vec<TxnError>>;
+
+/// The shard of a request that was sent to `shard`.
+fn shard_of(narrowed: Option<&Narrowed>, shard: ShardId) -> ShardId {
+    if narrowed.is_some_and(Narrowed::is_empty) {
+        return ShardId(0);
     }
-    Ok((seen, hidden))
+    shard
 }
 
-/// A sink that drops hidden rows, and reports that it did.
-struct FilteredSink<'s, S> {
-    sink: &'s S,
-    principal: &'s Principal,
-    /// The rows that the limit still allows, if some may be hidden.
-    left: Option<Cell<u64>>,
-    hidden: Cell<bool>,
-}
-
-impl<S: ReplySink> ReplySink for FilteredSink<'_, S> {
-    fn is_wanted(&self) -> bool {
-        self.sink.is_wanted()
-    }
-
-    fn is_overloaded(&self) -> bool {
-        self.sink.is_overloaded()
-    }
-
-    async fn ready(&self, bytes: usize) -> bool {
-        self.sink.ready(bytes).await
-    }
-
-    async fn reply(&self, mut reply: WireReply) -> bool {
-        if let (Some(left), ReplyBody::Rows(rows)) = (&self.left, &mut reply.body) {
-            let all = rows.len();
-            rows.retain(|row| self.principal.may(Resource::Key, &row.key, Access::Read));
-            self.hidden.set(self.hidden.get() || rows.len() < all);
-            rows.truncate(usize::try_from(left.get()).unwrap_or(usize::MAX));
-            left.set(left.get() - rows.len() as u64);
-            reply.more &= left.get() > 0;
-        }
-        let more = reply.more;
-        reply.filtered = self.hidden.get() && self.principal.reports_filtering();
-        self.sink.reply(reply).await && more
-    }
-}
-
-/// The reply for a KV transaction with refused operations; `None` if there are none.
-fn failed_keys(errors: Vec<TxnError>) -> Option<WireReply> {
-    let rows = Vec::new();
-    (!errors.is_empty()).then(|| {
-        without_meta(
-            Index(0),
-            ReplyBody::Txn(TxnResult {
-                rows,
-                errors,
-                row_counts: wire::RowCounts::default(),
-            }),
-        )
-    })
+/// The reply for a KV transaction with refused operations.
+fn failed_keys(errors: Vec<TxnError>) -> WireReply {
+    let result = TxnResult {
+        rows: Vec::new(),
+        errors,
+        row_counts: wire::RowCounts::default(),
+    };
+    without_meta(Index(0), ReplyBody::Txn(result))
 }
 
 /// The same for a transaction with catalog operations.
-fn failed_ops(errors: &[TxnError]) -> Option<WireReply> {
-    (!errors.is_empty())
-        .then(|| without_meta(Index(0), ReplyBody::Document(txn::failed(errors).into())))
+fn failed_ops(errors: &[TxnError]) -> WireReply {
+    without_meta(Index(0), ReplyBody::Document(txn::failed(errors).into()))
 }
 
 fn invalid(error: wire::WireError) -> Failure {

@@ -11,3 +11,4 @@ mod lost_leader;
 mod probe;
 pub mod slots;
 pub mod upgrade;
+mod visible;

@@ -236,8 +236,7 @@ fn a_folder_is_shown_if_a_key_in_it_may_be_seen() {
         let mut seen = vec!["a/", "b/", "c"];
         seen.retain(|name| {
             let name = Bytes::from(*name);
-            let sees = block_on(folders.sees(&principal, &name, &read)).unwrap();
-            sees != Visibility::Nothing
+            block_on(folders.sees(&principal, &name, &read)).unwrap()
         });
         let mut looked = looked.into_inner();
         looked.dedup();

@@ -32,7 +32,7 @@ use wire::{
 
 use crate::{
     auth,
-    auth::Principal,
+    auth::{ListingMarks, Principal},
     connection::admission::Demand,
     error::HttpError,
     handler::{
@@ -158,18 +158,17 @@ async fn get<G: Gateway>(
         must_read(context, &principal, named_key(&body), many)?;
         hides = many && !principal.may_read_prefix(named_key(&body));
         if hides && auth::list_all(&mut body) {
-            let all = reads::fresh(&context.gateway, params.freshness()?, body);
+            let all = reads::fresh(&context.gateway, params.freshness()?, body.clone());
             answer = Box::pin(all).await?;
         }
     }
     let meta = Meta::of(&answer);
+    let marks = hides.then(|| ListingMarks::of(&principal, named_key(&body)));
     let mut reply = match answer.body {
         AnswerBody::Count(count) => ranges::count_reply(count, context.style(params.pretty)),
         AnswerBody::Keys(found) if page.is_count() => {
             let count = Box::pin(auth::count_visible(&principal, found)).await?;
-            // Always marked, or the mark would reveal whether hidden keys lie within the bounds.
             ranges::count_reply(count, context.style(params.pretty))
-                .filtered(hides && principal.reports_filtering())
         }
         AnswerBody::Keys(found) => {
             let hides_from = hides.then_some(&principal);
@@ -199,6 +198,9 @@ async fn get<G: Gateway>(
             return Err(HttpError::internal("internal error: no rows for a key"));
         }
     };
+    if let Some(marks) = marks {
+        reply = reply.marked(marks);
+    }
     if page.is_range() {
         reply = reply.header(ranges::HONOURED, http::HeaderValue::from_static("true"));
     }
@@ -225,16 +227,15 @@ async fn rows<G: Gateway>(
             }
             false => Reply::new(StatusCode::NOT_FOUND, Content::Empty),
         };
-        return Ok(nothing.filtered(seen.reports_filtered()));
+        return Ok(nothing);
     };
     if page.is_bounded() {
-        let reply = Box::pin(page.rows(stream, first, style, &seen)).await?;
-        return Ok(reply.filtered(seen.reports_filtered()));
+        return Box::pin(page.rows(stream, first, style, &seen)).await;
     }
     if !params.recurse {
         return Ok(one_row(first, at, params.raw, style));
     }
-    let mut listing = Listing::new(stream, first, style, seen.clone());
+    let mut listing = Listing::new(stream, first, style, seen);
     let is_whole = if gzip::is_for(request.connection, &request.parts.headers) {
         Box::pin(listing.gather_whole()).await?
     } else {
@@ -242,13 +243,9 @@ async fn rows<G: Gateway>(
     };
     let content = match is_whole {
         true => listing.into_text().into(),
-        // The remaining rows are not known yet, so the header says in advance that some may be left out.
-        false => {
-            seen.assume_filtered();
-            Content::Rows(RowsBody::new(listing))
-        }
+        false => Content::Rows(RowsBody::new(listing)),
     };
-    Ok(Reply::json(content).filtered(seen.reports_filtered()))
+    Ok(Reply::json(content))
 }
 
 /// Responds with the row at position `at` of `batch`. A long value is rendered as it is sent.

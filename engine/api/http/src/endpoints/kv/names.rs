@@ -13,7 +13,7 @@ use super::{
     pages::{self, Page},
 };
 use crate::{
-    auth::{Folders, Principal, Visibility},
+    auth::{Folders, Principal},
     handler::context::Context,
     request::params::Params,
     response::{
@@ -34,7 +34,6 @@ struct Names<G> {
     /// The last name of a full page.
     last: Bytes,
     has_next_page: bool,
-    has_hidden: bool,
 }
 
 /// The ACL filter for key names.
@@ -74,20 +73,16 @@ pub(super) async fn answer<G: Gateway>(
         count: 0,
         last: Bytes::new(),
         has_next_page: false,
-        has_hidden: false,
     };
-    let reports_filtered = hides_from.is_some_and(Principal::reports_filtering);
     while names.write_slice().await? {
         if names.out.len() > WHOLE_BYTES_MAX && !page.is_bounded() {
-            // The rest is not known yet, so the header says in advance that names may be left out.
-            return Ok(Reply::json(Content::Text(names.into_body())).filtered(reports_filtered));
+            return Ok(Reply::json(Content::Text(names.into_body())));
         }
     }
     let reply = match names.count == 0 && prefix_length > 0 && !page.is_partial() {
         true => Reply::new(StatusCode::NOT_FOUND, Content::Empty),
         false => Reply::json(Content::Whole(names.out.into())),
     };
-    let reply = reply.filtered(names.has_hidden && reports_filtered);
     Ok(match names.has_next_page {
         true => pages::with_next(reply, &names.last),
         false => reply,
@@ -100,12 +95,10 @@ impl<G: Gateway> Names<G> {
         let slice = self.found.next().await?;
         let is_over = slice.is_none();
         for name in slice.unwrap_or_default() {
-            if let Some(filter) = &self.filter {
-                let sees = filter.sees(&name).await?;
-                self.has_hidden |= sees != Visibility::All;
-                if sees == Visibility::Nothing {
-                    continue;
-                }
+            if let Some(filter) = &self.filter
+                && !filter.sees(&name).await?
+            {
+                continue;
             }
             if self.page.is_full(self.count) {
                 self.has_next_page = true;
@@ -142,7 +135,7 @@ impl<G: Gateway> Names<G> {
 }
 
 impl<G: Gateway> Filter<G> {
-    async fn sees(&self, name: &Bytes) -> Result<Visibility, Failure> {
+    async fn sees(&self, name: &Bytes) -> Result<bool, Failure> {
         let read = |body| {
             self.gateway.read(Query {
                 mode: self.mode,

@@ -142,7 +142,7 @@ pub(crate) async fn watch<G: Gateway>(
     let now = source::changes(now)?;
     let principal = rights.now().await?;
     let scope = WatchScope::of(&principal, &source.prefix, source.exact);
-    let is_filtered = scope.hides_keys() && principal.reports_filtering();
+    let marks = scope.marks(&principal, &source.prefix);
     let mut feed = Feed {
         scope,
         source,
@@ -165,10 +165,10 @@ pub(crate) async fn watch<G: Gateway>(
     let mut reply = Reply::events(body, "text/event-stream; charset=utf-8").meta(meta);
     let yes = HeaderValue::from_static("true");
     reply.headers.insert(MARKS_LAST, yes);
-    Ok(reply.filtered(is_filtered))
+    Ok(reply.marked(marks))
 }
 
-const OTHER_HISTORY: &str = "this id is of another cluster or of another shard, or the token's permissions have changed: start over";
+const OTHER_HISTORY: &str = "this id is of another cluster, another shard or another prefix, or the token's permissions have changed: start over";
 const OTHER_SCOPE: &str = "the token's permissions under this prefix have changed: start over";
 const AHEAD: &str =
     "this index is ahead of the cluster's, which was restored or is another one: start over";
@@ -214,7 +214,7 @@ impl<G: Gateway> Feed<G> {
                 now = source::changes(self.source.now(ShardId(shard), freshness).await?)?;
             }
             self.parts.push(WatchPlace {
-                origin: self.scope.origin(now.origin),
+                origin: self.keys().origin(self.scope.origin(now.origin)),
                 cursor: now.next,
             });
             let gone = async {
@@ -229,7 +229,6 @@ impl<G: Gateway> Feed<G> {
 
     /// Writes the first events. Returns the index that they are of, unless they are only a reset.
     async fn begin(&mut self, begin: Begin) -> Result<Option<Index>, Failure> {
-        let origin = |place: WatchPlace| place.origin;
         let cursors = match &begin {
             Begin::Rows => return self.start().await.map(Some),
             Begin::Index(_) if self.source.spans => {
@@ -238,8 +237,7 @@ impl<G: Gateway> Feed<G> {
             }
             Begin::Index(index) => vec![Cursor::behind(*index)],
             Begin::Cursor(WatchCursor(places)) => {
-                let given = places.iter().copied().map(origin);
-                if !given.eq(self.parts.places().map(origin)) {
+                if !self.keys().resumes_all(places, self.parts.places()) {
                     return Ok(self.refuse(OTHER_HISTORY));
                 }
                 places.iter().map(|place| place.cursor).collect()
@@ -263,6 +261,10 @@ impl<G: Gateway> Feed<G> {
             return self.start().await.map(Some);
         }
         Ok(Some(index))
+    }
+
+    fn keys(&self) -> wire::WatchedKeys {
+        wire::WatchedKeys::new(&self.source.prefix, self.source.exact)
     }
 
     /// Makes a reset the only event.

@@ -131,18 +131,16 @@ fn may_read(principal: &Principal, end: &SessionEnd) -> bool {
     }
 }
 
-/// Removes the sessions and keys that the caller may not read. Returns whether there were any.
+/// Removes the sessions and keys that the caller may not read. Returns whether there may have been any.
 fn apply_acls(principal: &Principal, ends: &mut Vec<(&str, Recorded)>) -> bool {
     let all = ends.len();
-    ends.retain(|(_, it)| may_read(principal, &it.end));
-    let mut is_filtered = ends.len() < all;
-    for (_, Recorded { end, .. }) in ends {
-        let all = end.keys.len();
+    let hides_keys = !principal.may_read_prefix(b"");
+    ends.retain_mut(|(_, Recorded { end, .. })| {
         end.keys
             .retain(|key| principal.may(Resource::Key, key.as_bytes(), Access::Read));
-        // It would tell how many keys are hidden.
-        end.more_keys &= end.keys.len() == all;
-        is_filtered |= end.keys.len() < all;
-    }
-    is_filtered
+        // The further keys may be hidden ones, and a destroy is recorded only for its keys.
+        end.more_keys &= !hides_keys;
+        may_read(principal, end) && !end.is_destroy_without_keys()
+    });
+    hides_keys || ends.len() < all
 }

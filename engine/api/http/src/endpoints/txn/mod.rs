@@ -14,7 +14,7 @@ use std::borrow::Cow;
 
 pub(crate) use audit::name_forwarded;
 use bytes::Bytes;
-use curia_fsm::txn_catalog::{KvOp, MixedOp};
+use curia_fsm::txn_catalog::{KvOp, MixedOp, MixedTxn};
 use curia_gateway::{
     AnswerBody, Gateway, ServerRequests, audit::Effect, deletions::Deletions, metrics::Timed,
     rate_limit::Rated,
@@ -32,7 +32,7 @@ use wire::{
 use super::agent::info::document;
 use crate::{
     auth,
-    auth::Principal,
+    auth::{Narrowed, Principal},
     error::HttpError,
     handler::{
         context::Context,
@@ -235,12 +235,20 @@ async fn put<G: Gateway>(
     }
     let ops: Vec<_> = parsed.iter().map(Parsed::op).collect();
     let ops = TxnOps::new(&ops);
-    let command = Command::Txn(ops).encode();
+    let narrowed = match Narrowed::of_keys(&context.gateway, principal, &ops) {
+        Ok(narrowed) => narrowed,
+        Err(error) => {
+            request.admitted.is_write.set(!ops.reads_only());
+            return refused(context, params, &[error], ops.reads_only(), style).await;
+        }
+    };
+    let narrowed = narrowed.as_deref();
+    let command = narrowed.map_or_else(|| Command::Txn(ops).encode(), Narrowed::key_command);
     rate_limit::take(context, Rated::of_txn(ops.reads_only()))?;
     if ops.reads_only() {
         request.admitted.is_write.set(false);
         let _stopwatch = context.meter.begin(Timed::TxnRead);
-        return read(context, principal, params, command, style).await;
+        return read(context, principal, params, command, narrowed, style).await;
     }
     check_length(&command)?;
     let doing = context.meter.begin(Timed::TxnApply);
@@ -254,11 +262,12 @@ async fn put<G: Gateway>(
     request
         .admitted
         .note(Effect::of(result.errors.is_empty(), index.0));
-    auth::filter_rows(principal, &mut result);
-    Ok(match result.errors.is_empty() {
+    let is_filtered = narrowed.is_some_and(|narrowed| narrowed.finish(principal, &mut result));
+    let reply = match result.errors.is_empty() {
         true => Reply::json(results::content(result, None, style)).index(index.0),
         false => failed(&result.errors, None, style),
-    })
+    };
+    Ok(reply.filtered(is_filtered))
 }
 
 /// Whether a transaction fits into one entry of the log; its body may be longer.
@@ -278,6 +287,7 @@ async fn read<G: Gateway>(
     principal: &Principal,
     params: &Params<'_>,
     command: Bytes,
+    narrowed: Option<&Narrowed>,
     style: Style,
 ) -> Outcome<G> {
     let freshness = params.freshness()?;
@@ -288,15 +298,13 @@ async fn read<G: Gateway>(
             "internal error: rows for a transaction",
         ));
     };
-    let filtered = auth::filter_rows(principal, &mut result);
+    let is_filtered = narrowed.is_some_and(|narrowed| narrowed.finish(principal, &mut result));
     let level = Some(Level::new(&meta, freshness.mode));
     let reply = match result.errors.is_empty() {
         true => Reply::json(results::content(result, level, style)),
         false => failed(&result.errors, level, style),
     };
-    Ok(reply
-        .meta(meta)
-        .filtered(filtered && principal.reports_filtering()))
+    Ok(reply.meta(meta).filtered(is_filtered))
 }
 
 /// The response to operations that were refused before they ran.
@@ -377,10 +385,25 @@ async fn mixed<G: Gateway>(
     if errors.is_empty() {
         errors = auth::wrong_ops(&context.gateway, principal, &ops).await?;
     }
-    match errors.is_empty() {
-        true => txn_catalog::put(request, principal, params.freshness()?, ops, style).await,
-        false => refused(context, params, &errors, reads_only, style).await,
+    if errors.is_empty() {
+        let txn = MixedTxn { ops };
+        match Narrowed::of_mixed(&context.gateway, principal, &txn) {
+            Ok(narrowed) => {
+                let freshness = params.freshness()?;
+                return txn_catalog::put(
+                    request,
+                    principal,
+                    freshness,
+                    txn,
+                    narrowed.as_deref(),
+                    style,
+                )
+                .await;
+            }
+            Err(error) => errors.push(error),
+        }
     }
+    refused(context, params, &errors, reads_only, style).await
 }
 
 /// The operation of an item of any kind, or why it is invalid.
@@ -520,7 +543,7 @@ fn mixed_op(item: &KvItem<'_>, value: Vec<u8>) -> txn_catalog::Parsed {
 /// The command for a body, with the default limits.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn command(body: &[u8]) -> Result<Bytes, String> {
-    use curia_fsm::{records::RecordOp, txn_catalog::MixedTxn};
+    use curia_fsm::records::RecordOp;
 
     let text = |refusal: HttpError| refusal.text.into_owned();
     let items = parse(body, curia_config::http_limits::TXN_OPS_DEFAULT).map_err(text)?;

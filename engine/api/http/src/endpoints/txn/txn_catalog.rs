@@ -24,7 +24,7 @@ use wire::QueryBody;
 
 use super::{Level, check_length};
 use crate::{
-    auth::{AclFilter, Filtered, Principal},
+    auth::{self, Filtered, Narrowed, Principal},
     endpoints::catalog::{CheckBody, LocalityBody, ServiceBody, check_reserved_meta, stored_meta},
     error::HttpError,
     handler::{rate_limit, request::Request},
@@ -170,11 +170,12 @@ pub(crate) async fn put<G: Gateway>(
     request: &Request<'_, G>,
     principal: &Principal,
     freshness: Freshness,
-    ops: Vec<MixedOp>,
+    txn: MixedTxn,
+    narrowed: Option<&Narrowed>,
     style: Style,
 ) -> Result<Reply<G::Rows>, HttpError> {
     let context = request.context;
-    let ops = MixedTxn { ops };
+    let ops = narrowed.map_or(txn, Narrowed::mixed);
     rate_limit::take(context, Rated::of_txn(ops.reads_only()))?;
     if ops.reads_only() {
         let question = QueryBody::Record(RecordQuery::Txn(ops).encode());
@@ -185,7 +186,7 @@ pub(crate) async fn put<G: Gateway>(
                 "internal error: no document for a transaction",
             ));
         };
-        let (document, is_filtered) = seen(principal, document.whole().await?)?;
+        let (document, is_filtered) = seen(principal, narrowed, document.whole().await?)?;
         let document = Level::new(&meta, freshness.mode).after(&document);
         return Ok(reply(document, style).meta(meta).filtered(is_filtered));
     }
@@ -201,7 +202,7 @@ pub(crate) async fn put<G: Gateway>(
     request
         .admitted
         .note(Effect::of(!is_failure(&document), index.0));
-    let (document, is_filtered) = seen(principal, document)?;
+    let (document, is_filtered) = seen(principal, narrowed, document)?;
     let reply = reply(document, style).filtered(is_filtered);
     Ok(match reply.status {
         StatusCode::OK => reply.index(index.0),
@@ -210,12 +211,16 @@ pub(crate) async fn put<G: Gateway>(
 }
 
 /// What the caller may see of a result, and whether the response says that it was filtered.
-fn seen(principal: &Principal, document: Bytes) -> Result<(Bytes, bool), HttpError> {
+fn seen(
+    principal: &Principal,
+    narrowed: Option<&Narrowed>,
+    document: Bytes,
+) -> Result<(Bytes, bool), HttpError> {
     if principal.is_anyone() {
         return Ok((document, false));
     }
-    let Filtered { json, filtered } = AclFilter::Results.apply_acls(principal, document)?;
-    Ok((json, filtered && principal.reports_filtering()))
+    let Filtered { json, filtered } = auth::filter_results(principal, narrowed, document)?;
+    Ok((json, filtered))
 }
 
 fn reply<R: curia_gateway::RowStream>(document: Bytes, style: Style) -> Reply<R> {
