@@ -293,7 +293,7 @@ paths:
           in: header
           x-curia-only: true
           schema: {type: string}
-          description: Resume a watch after the event with this ID, on any server.
+          description: Resume a watch of the same keys after the event with this ID, on any server.
         - $ref: '#/components/parameters/index'
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/stale'
@@ -310,6 +310,7 @@ paths:
             X-Curia-Next: {$ref: '#/components/headers/X-Curia-Next'}
             X-Curia-Marks-Last: {schema: {type: boolean}, description: 'Of a watch: it has `Last`, and obeys `exact`. A server of 0.9 does neither.'}
             X-Curia-Range: {$ref: '#/components/headers/X-Curia-Range'}
+            X-Curia-Nothing-Readable: {$ref: '#/components/headers/X-Curia-Nothing-Readable'}
           content:
             application/json:
               schema:
@@ -326,6 +327,7 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
             X-Curia-Range: {$ref: '#/components/headers/X-Curia-Range'}
+            X-Curia-Nothing-Readable: {$ref: '#/components/headers/X-Curia-Nothing-Readable'}
     put:
       summary: Write, lock or unlock a key
       operationId: putKey
@@ -446,7 +448,7 @@ paths:
 
         ACL: `key:write`, `node:write` or `service:write` on what each operation changes, and read access to what it
         checks, except that `check-not-exists` needs write access, and `append` needs it on the whole prefix. A denied
-        operation gives 409. Results are filtered.
+        operation gives 409. Results are filtered. A `get` needs `key:read` if the transaction writes.
       parameters:
         - $ref: '#/components/parameters/stale'
         - $ref: '#/components/parameters/max_stale'
@@ -3168,6 +3170,9 @@ components:
     X-Curia-Range:
       schema: {type: boolean}
       description: Confirms `start`, `end`, `reverse` or `count`. Consul and curia 0.9 ignore them, and do not send it.
+    X-Curia-Nothing-Readable:
+      schema: {type: boolean}
+      description: Of a listing or watch. The token's rules allow no key with this prefix, so an empty result says nothing.
     X-Curia-Next:
       schema: {type: string}
       description: The `start-after` of the next page, already percent-encoded. The last page has none.
@@ -3499,7 +3504,7 @@ components:
         Start: {type: string}
         End: {type: string}
         Reverse: {type: boolean}
-        Limit: {type: integer, format: uint64, description: It counts the keys that ACLs hide too.}
+        Limit: {type: integer, format: uint64, description: 'It needs `key:read` on the whole range.'}
     TxnKeyVerb:
       description: |-
         | Verb | Effect | Condition |

@@ -120,7 +120,7 @@ func (c *Client) doOn(ctx context.Context, l *lane, req *wire.Request, cluster *
 		notDone, ok := err.(notDoneError)
 		switch {
 		case !ok:
-			if reply.Filtered {
+			if reply.Filtered = reply.Filtered || reply.NothingReadable; reply.Filtered {
 				c.pool.hidden.warn(req.Key())
 			}
 			return reply, err

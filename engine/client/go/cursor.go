@@ -32,7 +32,7 @@ func (c *Client) Reached(cursor Cursor, key string, index uint64) bool {
 // A place is a position in the history of one shard. The text of a Cursor is
 // that of its places in the order of their shards, with commas between them.
 type place struct {
-	origin uint64 // identifies the history
+	origin uint64 // identifies the history and the watched keys
 	cursor wire.Cursor
 }
 

@@ -13,33 +13,28 @@ import (
 	"curia/internal/wire"
 )
 
-// rememberedMax bounds each map of a hiddenKeys, which starts anew when it is full.
-const rememberedMax = 1024
+// warnedMax bounds the map of a hiddenKeys, which starts anew when it is full.
+const warnedMax = 1024
 
-// hiddenKeys keeps a result from which ACLs have removed keys from passing for
-// a complete one, where the program gets no mark or does not look at it.
+// hiddenKeys keeps a result from which ACLs may have removed keys from passing
+// for a complete one, where the program gets no mark or does not look at it.
 type hiddenKeys struct {
 	mu     sync.Mutex
-	warned map[string]bool   // the prefixes that were logged
-	shown  map[string]string // for a listed prefix, a key that the token could read, or ""
+	warned map[string]bool // the prefixes that were logged
 }
 
-func remember[V any](m *map[string]V, key string, value V) {
-	if _, isKnown := (*m)[key]; *m == nil || !isKnown && len(*m) == rememberedMax {
-		*m = make(map[string]V)
-	}
-	(*m)[key] = value
-}
-
-// warn logs once that a result for a prefix lacks keys.
+// warn logs once that a result for a prefix may lack keys.
 func (h *hiddenKeys) warn(prefix string) {
 	prefix = fmt.Sprintf("%.*s", keyRunesMax, prefix)
 	h.mu.Lock()
 	isKnown := h.warned[prefix]
-	remember(&h.warned, prefix, true)
+	if h.warned == nil || !isKnown && len(h.warned) == warnedMax {
+		h.warned = make(map[string]bool)
+	}
+	h.warned[prefix] = true
 	h.mu.Unlock()
 	if !isKnown {
-		slog.Warn("curia: ACLs hide keys from a result; the token lacks the permission key:read on them", "prefix", prefix)
+		slog.Warn("curia: ACLs may hide keys from a result; the token lacks the permission key:read on them", "prefix", prefix)
 	}
 }
 
@@ -66,9 +61,13 @@ func (c *Client) denial(ctx context.Context, l *lane, op *wire.Op) error {
 	_, err := c.doOn(ctx, cmp.Or(l, c.pool.laneOf(&req)), &req, anyCluster)
 	if errors.Is(err, ErrPermission) {
 		c.pool.hidden.warn(op.Key)
-		return classified(ErrPermission, "the token lacks the permission key:read on the prefix")
+		return prefixDenied()
 	}
 	return err
+}
+
+func prefixDenied() error {
+	return classified(ErrPermission, "the token lacks the permission key:read on the prefix")
 }
 
 // hidesUnmarked reports whether an empty listing without a mark may be due to ACLs.
@@ -81,38 +80,6 @@ func (c *Client) hidesUnmarked(ctx context.Context, l *lane, op *wire.Op) (bool,
 		return true, nil
 	}
 	return false, err
-}
-
-// checkListing returns an [ErrPermission] if a listing has become empty because
-// the token may no longer read its keys. A token that never could gets a warning.
-func (c *Client) checkListing(ctx context.Context, prefix string, res *wire.Reply) error {
-	if len(res.Rows) == 0 && !res.Filtered && !c.isAnonymous() {
-		return nil
-	}
-	h := &c.pool.hidden
-	h.mu.Lock()
-	key, isKnown := h.shown[prefix]
-	if len(res.Rows) > 0 {
-		remember(&h.shown, prefix, res.Rows[0].Key)
-	} else if !isKnown {
-		remember(&h.shown, prefix, "")
-	}
-	h.mu.Unlock()
-	if len(res.Rows) == 0 && !isKnown {
-		_, _ = c.hidesUnmarked(ctx, nil, &wire.Op{Key: prefix}) // only for its warning
-	}
-	if len(res.Rows) > 0 || key == "" {
-		return nil
-	}
-	_, err := c.read(ctx, wire.Get, key)
-	if errors.Is(err, ErrPermission) {
-		return fmt.Errorf("the token may no longer read the keys that it has listed: %w", err)
-	} else if err == nil {
-		h.mu.Lock()
-		remember(&h.shown, prefix, "")
-		h.mu.Unlock()
-	}
-	return err
 }
 
 // hidesFromTxn reports whether an unmarked result may lack entries due to ACLs.

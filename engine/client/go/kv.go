@@ -48,12 +48,13 @@ func (c *Client) Get(ctx context.Context, key string) (Entry, error) {
 
 // List reads the keys that begin with prefix, in their order. It leaves out
 // those that the token may not read, and logs a warning; [Client.Page] tells the
-// program. If the token has lost all that it could list before, the error is an
-// [ErrPermission]. If the prefix spans shards, each is read at a moment of its own.
+// program. If the token's rules allow no key with the prefix, the error is an
+// [ErrPermission]; an agent of release 0.10 does not tell that. If the prefix
+// spans shards, each is read at a moment of its own.
 func (c *Client) List(ctx context.Context, prefix string) ([]Entry, error) {
 	res, err := c.read(ctx, wire.List, prefix)
-	if err == nil {
-		err = c.checkListing(ctx, prefix, &res)
+	if err == nil && res.NothingReadable {
+		err = prefixDenied()
 	}
 	if err != nil {
 		return nil, callError("list", prefix, err)

@@ -105,7 +105,7 @@ func (s *Scan) run(ctx context.Context, c *Client, prefix string, r Range, yield
 	}
 	places := make([]place, len(streams))
 	for i, stream := range streams {
-		places[i] = place{origin: before[i], cursor: wire.After(stream.last.Index)}
+		places[i] = place{origin: before[i] ^ wire.WatchedKeys(prefix, false), cursor: wire.After(stream.last.Index)}
 	}
 	return cursorOf(places), nil
 }

@@ -92,7 +92,7 @@ func TestPausedScanStopsOnlyItsOwnConnection(t *testing.T) {
 
 func TestScanHasNoCursorIfTheOriginChanges(t *testing.T) {
 	client, agent, shared := dialMock(t, Config{})
-	for origin, want := range map[uint64]Cursor{1: zeros + "1-10", 2: ""} {
+	for origin, want := range map[uint64]Cursor{1: xorKeys(zeros+"1-10", "w/", false), 2: ""} {
 		scan := client.Scan(t.Context(), "w/", Range{})
 		done := async(func() (last error) {
 			for _, err := range scan.All() {

@@ -16,7 +16,8 @@ type WatchOption func(*watch)
 
 // WatchAfter makes a watch go on from the cursor of an [Event] or a [Scan] of
 // the same prefix, without a first [EventState]. The watch still yields a state
-// if the cursor is empty, or if the changes since then are no longer known.
+// if the cursor is empty or of other keys, or if the changes since then are no
+// longer known.
 func WatchAfter(cursor Cursor) WatchOption { return func(w *watch) { w.after = cursor } }
 
 // WatchExact makes a watch follow only the key that equals its prefix. Every
@@ -50,6 +51,7 @@ func (c *Client) Watch(ctx context.Context, prefix string, options ...WatchOptio
 		for _, option := range options {
 			option(&w)
 		}
+		w.keys = wire.WatchedKeys(prefix, w.isExact)
 		if err := w.run(ctx); err != errStopped {
 			yield(Event{}, callError("watch", prefix, err))
 		}
@@ -68,6 +70,7 @@ type watch struct {
 	prefix        string
 	after         Cursor
 	isExact       bool
+	keys          uint64 // the digest of prefix and isExact
 	tellsProgress bool
 	yield         func(Event, error) bool
 
@@ -171,6 +174,7 @@ func (w *watch) start(ctx context.Context, parts []*part) error {
 // A report is what the goroutine of a part hands to the loop.
 type report struct {
 	part    int         // its number
+	origin  uint64      // of its place, if it has had a reply
 	changes []Event     // whole transactions
 	next    wire.Cursor // after the changes, unless it is inside a transaction
 	notice  Event       // an EventProgress or EventNoLeader that follows, if it has a Kind
@@ -236,6 +240,9 @@ func (w *watch) alone(ctx context.Context, p *part, task func(*part, context.Con
 
 // relay yields the events of a report, and moves the place of its part.
 func (w *watch) relay(r report) error {
+	if r.origin != 0 {
+		w.places[r.part].origin = r.origin
+	}
 	for _, event := range r.changes {
 		if event.Last {
 			w.places[r.part].cursor = wire.After(event.Index)

@@ -41,7 +41,7 @@ type part struct {
 	retries backoff
 
 	rows       []wire.Row // of the state, until that is yielded
-	isFiltered bool       // whether ACLs hide keys from that state
+	isFiltered bool       // whether ACLs may hide keys from that state
 	place      place      // of the next query
 	held       []Event    // changes whose transaction may have more
 	isResumed  bool       // whether place is from a stored cursor
@@ -73,13 +73,14 @@ func (p *part) start(ctx context.Context) error {
 		}
 		p.rows = slices.DeleteFunc(state.Rows, func(row wire.Row) bool { return p.isOther(row.Key) })
 		p.isFiltered = state.Filtered
-		p.place = place{origin: after.Origin, cursor: wire.After(state.Index)}
+		p.place = place{origin: after.Origin ^ p.watch.keys, cursor: wire.After(state.Index)}
 		p.isAbsent, p.lastEvent = len(p.rows) == 0, time.Now()
 		return nil
 	}
 }
 
-// askIfFiltered learns whether ACLs would hide keys, also if none exists yet.
+// askIfFiltered learns whether ACLs would hide keys from a state without a mark.
+// Release 0.10 sets none unless such a key exists.
 func (p *part) askIfFiltered(ctx context.Context) error {
 	client := p.watch.client
 	count := p.request(wire.RangeCount)
@@ -125,9 +126,13 @@ func (p *part) follow(ctx context.Context) error {
 		}
 		// A leader is behind the cursor only if an outage recovery has cut the log.
 		isCut := res.Index < req.Cursor.Index && req.Mode != uint8(Stale)
-		if res.Changes.Gone || res.Changes.Origin != p.place.origin || isCut {
+		// Release 0.10 has stored the origin of the reply, which names no keys.
+		origin := res.Changes.Origin ^ p.watch.keys
+		isOwn := p.place.origin == origin || p.place.origin == res.Changes.Origin
+		if res.Changes.Gone || !isOwn || isCut {
 			return errStartAgain
 		}
+		p.place.origin = origin
 		if err := p.hold(res.Changes.Changes); err != nil {
 			return err
 		}
@@ -173,7 +178,7 @@ func (p *part) release(res *wire.Reply) report {
 	for ; n < len(p.held) && next.Passed(p.held[n].Index); n++ {
 		p.held[n].Last = n+1 == len(p.held) || p.held[n+1].Index != p.held[n].Index
 	}
-	r := report{changes: p.held[:n], next: next}
+	r := report{origin: p.place.origin, changes: p.held[:n], next: next}
 	p.held = p.held[n:]
 	switch {
 	case !p.watch.tellsProgress:

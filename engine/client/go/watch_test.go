@@ -8,10 +8,14 @@ import (
 	"curia/internal/wire"
 )
 
-// startWatch returns the events of a watch, as "KIND KEYS CURSOR". Origins lack
-// their leading zeros.
+// startWatch returns the events of a watch, as "KIND KEYS CURSOR". Origins are
+// those of the replies, without their leading zeros.
 func startWatch(t *testing.T, client *Client, prefix string, options ...WatchOption) <-chan string {
 	events := make(chan string, 100)
+	var w watch
+	for _, option := range options {
+		option(&w)
+	}
 	go func() {
 		for event, err := range client.Watch(t.Context(), prefix, options...) {
 			words := []string{event.Kind.String(), event.Entry.Key}
@@ -19,7 +23,7 @@ func startWatch(t *testing.T, client *Client, prefix string, options ...WatchOpt
 				words = append(words, entry.Key)
 			}
 			if event.Last {
-				words = append(words, "@"+strings.ReplaceAll(string(event.Cursor), zeros, ""))
+				words = append(words, "@"+strings.ReplaceAll(string(xorKeys(event.Cursor, prefix, w.isExact)), zeros, ""))
 			}
 			if err != nil {
 				words = []string{err.Error()}
@@ -31,6 +35,15 @@ func startWatch(t *testing.T, client *Client, prefix string, options ...WatchOpt
 		}
 	}()
 	return events
+}
+
+// xorKeys adds the watched keys to the origins of a cursor, or removes them.
+func xorKeys(cursor Cursor, prefix string, isExact bool) Cursor {
+	places, _ := cursor.places()
+	for i := range places {
+		places[i].origin ^= wire.WatchedKeys(prefix, isExact)
+	}
+	return cursorOf(places)
 }
 
 // zeros precede an origin of one digit.
@@ -112,6 +125,7 @@ func TestWatchHoldsATransactionThroughAnOutage(t *testing.T) {
 }
 
 func TestWatchAfterAStoredCursor(t *testing.T) {
+	// This one is of release 0.10, and names no keys.
 	client, _, conn := dialMock(t, Config{})
 	events := startWatch(t, client, "w/", WatchAfter(zeros+"1-41.7"), WatchProgress())
 	conn.reply(conn.expectCursor(wire.Cursor{Index: 41, Position: 7}, false), upTo(wire.After(50)))
@@ -124,6 +138,20 @@ func TestWatchAfterAStoredCursor(t *testing.T) {
 	events = startWatch(t, client, "w/", WatchAfter(zeros+"1-41,"+zeros+"2-41"))
 	conn.serveState(1, 1, "w/a")
 	checkEvent(t, events, "state w/a @1-10")
+}
+
+func TestCursorNamesTheWatchedKeys(t *testing.T) {
+	// The Rust client and the HTTP stream compute the same origins.
+	for isExact, want := range map[bool]Cursor{false: "7c710dc20f9d1091-1", true: "74efed567721c8b8-1"} {
+		if got := xorKeys(zeros+"7-1", "app/", isExact); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	client, _, conn := dialMock(t, Config{})
+	events := startWatch(t, client, "w/", WatchAfter(xorKeys(zeros+"1-41", "w/a/", false)))
+	conn.reply(conn.expectCursor(wire.After(41), false), upTo(wire.After(42), change(0, 42, "w/a/2")))
+	conn.serveState(1, 1, "w/b")
+	checkEvent(t, events, "state w/b @1-10")
 }
 
 func TestCursorText(t *testing.T) {
@@ -214,7 +242,7 @@ func TestWatchSaysThatItHasNoAnswer(t *testing.T) {
 
 func TestStaleWatchAtAServerThatIsBehind(t *testing.T) {
 	client, _, conn := dialMock(t, Config{})
-	events := startWatch(t, client.WithReadMode(Stale), "w/", WatchAfter(zeros+"1-41"), WatchProgress())
+	events := startWatch(t, client.WithReadMode(Stale), "w/", WatchAfter(xorKeys(zeros+"1-41", "w/", false)), WatchProgress())
 	req, reply := fromCursor(wire.After(41), false), upTo(wire.After(41))
 	req.Mode, reply.Index, reply.KnownLeader = uint8(Stale), 30, false
 	conn.reply(conn.expectRequest(req), reply)

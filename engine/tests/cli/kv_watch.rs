@@ -53,6 +53,8 @@ fn it_prints_whole_transactions_and_resumes() {
     let cursor = format!("-cursor={}", synced[1]["Cursor"].as_str().unwrap());
     let resumed = start("resumed", &["-recurse", &cursor, "a"]);
     assert_eq!(shown(&lines(&resumed, "ZW5k")), "a ab. a.");
+    let of_prefix = start("of-prefix", &[&cursor, "a"]);
+    assert_eq!(shown(&lines(&of_prefix, "synced")), "reset a synced.");
     let foreign = start("foreign", &["-cursor=0000000000000001-1", "a"]);
     assert_eq!(shown(&lines(&foreign, "synced")), "reset a synced.");
 }

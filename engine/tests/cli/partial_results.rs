@@ -114,7 +114,11 @@ fn lists_say_that_acls_hide_a_part_and_name_nothing_of_it() {
 fn an_anonymous_export_fails_for_a_denial_although_the_default_policy_allows() {
     let group = guarded(1, json!({"default_policy": "allow"}));
     let server = &group[0];
-    policy(server, "deny", r#"key "secret" { policy = "deny" }"#);
+    policy(
+        server,
+        "deny",
+        r#"key "secret" { policy = "deny" } key_prefix "hidden/" { policy = "deny" }"#,
+    );
     run(
         server,
         ROOT,
@@ -127,6 +131,10 @@ fn an_anonymous_export_fails_for_a_denial_although_the_default_policy_allows() {
         assert_notes(
             &run(server, token, "kv export -partial"),
             "may be incomplete",
+        );
+        assert_notes(
+            &run(server, token, "kv get -recurse hidden/"),
+            "ACLs may hide",
         );
         run(server, token, "kv export other/").says("[]\n");
     }
@@ -213,6 +221,13 @@ fn a_watch_tells_a_lost_permission_from_an_empty_prefix() {
     let path = format!("/v1/acl/policy/{id}");
     assert_eq!(acl::delete(server, &path, ROOT).status, 200);
     put(server, "/v1/kv/jobs/b", ROOT, "1");
-    watch.wait_for_output("true null");
     stream.wait_for_output(r#""synced","Filtered":true"#);
+    watch.wait_for_output("may read no key");
+    assert!(!watch.output().contains("null"), "{}", watch.output());
+    for token in [token["SecretID"].as_str().unwrap(), ""] {
+        run(server, token, "watch -type=keyprefix -prefix=jobs/").has(1, "may read no key");
+    }
+    // A token that is meant to see a part of the prefix has lost nothing when that part is empty.
+    let worker = bearer(server, "worker", r#"key "jobs/own" { policy = "read" }"#);
+    run(server, &worker, "watch -type=keyprefix -prefix=jobs/").has(0, "null");
 }

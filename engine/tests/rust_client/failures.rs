@@ -101,19 +101,14 @@ fn a_lost_permission_does_not_look_like_an_empty_prefix() {
             assert_eq!(missing.unwrap_err().code(), Some(TxnErrorCode::NotFound));
         }
 
-        // A client that has never been shown a key gets the marks.
+        // The client need not have been shown a key.
         let unnamed = connect(&group).await;
         let new = unnamed.with_token(&*token);
         for client in [&new, &unnamed] {
-            assert!(
-                client
-                    .page(Range::prefix("jobs/"))
-                    .await
-                    .unwrap()
-                    .is_filtered
-            );
-            let mut scan = client.scan(Range::prefix("job"));
-            assert!(scan.next().await.is_none() && scan.is_filtered());
+            let found = listings(client, "jobs/").await;
+            assert!(found.iter().all(is_denied), "{found:?}");
+            let ended = soon(client.watch_prefix("job").next()).await.unwrap();
+            assert!(is_denied(&ended), "{ended:?}");
             assert!(is_denied(&client.count(Range::prefix("")).await));
             assert!(
                 next(&mut client.watch_with(Watch::prefix("jobs/")))

@@ -59,6 +59,15 @@ fn a_cache_follows_transactions_keys_and_shards() {
             texts(&mut narrow.watch_with(resumed.clone())).await,
             "app/b=1"
         );
+        // A cursor of release 0.10 names no keys. One of other keys starts over.
+        let mut unnamed = cursor.clone();
+        unnamed.0[0].origin = wire::WatchedKeys::new(b"app/", false).origin(cursor.0[0].origin);
+        for (prefix, cursor, expected) in
+            [("app/", unnamed, "app/b=1"), ("app/b", cursor, "[app/b=1]")]
+        {
+            let mut watch = narrow.watch_with(Watch::prefix(prefix).after(cursor));
+            assert_eq!(texts(&mut watch).await, expected);
+        }
         // The cursor is of other permissions.
         let (events, _) = transaction(&mut root.watch_with(resumed)).await;
         assert!(matches!(&events[..], [Event::State(rows)] if rows.len() == 101));

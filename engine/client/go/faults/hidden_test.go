@@ -85,13 +85,11 @@ func TestLostPermissionIsNoEmptyPrefix(t *testing.T) {
 	check(false)
 	must(t, server.Request(http.MethodDelete, "/v1/acl/policy/"+policy.ID, "", nil))
 	check(true)
-	// A prefix that the token has never seen is empty.
+	// The client need not have listed the prefix before.
 	_, err := client.List(ctx, "jobs")
-	must(t, err)
+	wantError(t, err, curia.ErrPermission)
 	_, err = anonymous.List(ctx, "job")
-	if must(t, err); !strings.Contains(logged.String(), "prefix=job\n") {
-		t.Error("a program without its token gets no warning")
-	}
+	wantError(t, err, curia.ErrPermission)
 	_, err = client.Do(ctx, curia.OpCheck("jobs/1", 1))
 	wantError(t, err, curia.ErrPermission)
 }
@@ -109,5 +107,7 @@ func TestPartialViewThatIsEmpty(t *testing.T) {
 		if err := errors.Join(pageErr, countErr); err != nil || page.Filtered {
 			t.Errorf("%q: got %+v, %v", prefix, page, err)
 		}
+		_, err := client.List(ctx, prefix)
+		must(t, err)
 	}
 }

@@ -146,7 +146,6 @@ impl Client {
             tls: config.tls,
             health: Health::new(),
             warnings: Default::default(),
-            shown: Default::default(),
             registrations: Owners::new()?,
         });
         let (runtime, (ready, connected)) = (runtime::Handle::current(), oneshot::channel());

@@ -9,7 +9,7 @@ pub struct Committed {
     pub index: Index,
     /// The rows of all operations, in their order. Only rows that are read, and sums, have their values.
     pub rows: Vec<KvRow>,
-    /// Whether ACLs have hidden rows. Servers do not tell that to the anonymous token.
+    /// Whether ACLs may have hidden rows. Servers do not tell that to the anonymous token.
     pub is_filtered: bool,
     pub(crate) counts: RowCounts,
 }

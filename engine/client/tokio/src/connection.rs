@@ -22,8 +22,7 @@ use tokio::{
 };
 
 use crate::{
-    Error, Result, health::Health, hidden::Shown, registration::Owners, targets::Targets,
-    warnings::Warnings,
+    Error, Result, health::Health, registration::Owners, targets::Targets, warnings::Warnings,
 };
 
 /// Longest time between two looks at a connection's requests.
@@ -36,7 +35,6 @@ pub(crate) struct Settings {
     pub(crate) tls: Option<ClientTls>,
     pub(crate) health: Health,
     pub(crate) warnings: Warnings,
-    pub(crate) shown: Shown,
     pub(crate) registrations: Owners,
 }
 

@@ -9,7 +9,7 @@ use curia_client_core::{
 };
 use curia_wire::{Index, KvCommand, KvRow, KvVerb, QueryBody};
 
-use crate::{Client, Error, Result, Updates, stream::Source};
+use crate::{Client, Error, Result, Updates, hidden::listed, stream::Source};
 
 impl Client {
     /// Reads a key.
@@ -26,13 +26,12 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] in place of an empty result, if this client has listed keys of the prefix before, and the
-    /// token has lost the permission to read them.
+    /// [`Error::Refused`] if the token's rules allow no key with the prefix. A server of release 0.10 does not tell that.
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<KvRow>> {
         let reply = self
             .query(requests::list(prefix.as_ref(), self.mode).body)
             .await?;
-        self.listed(prefix.as_ref(), reply).await
+        listed(prefix.as_ref(), reply)
     }
 
     /// As [`Self::list`], in pages of at most `rows` rows. Each page is read at a moment of its own.
@@ -123,7 +122,7 @@ impl Source for Pages {
             limit: self.rows as u64,
         };
         let reply = self.client.query(body).await?;
-        let page = self.client.listed(&self.prefix, reply).await?;
+        let page = listed(&self.prefix, reply)?;
         let is_full = page.len() == self.rows;
         if let Some(last) = page.last() {
             self.start_after = last.key.clone();

@@ -3,7 +3,11 @@
 use bytes::Bytes;
 use curia_wire::{KvRange, KvRow, QueryBody, Reply, ReplyBody, Select};
 
-use crate::{Client, Error, Result, error::unexpected_reply, hidden::least_key};
+use crate::{
+    Client, Error, Result,
+    error::unexpected_reply,
+    hidden::{least_key, listed},
+};
 
 /// Keys that begin with a prefix, in byte order. Bounds are whole keys, and an empty bound is none.
 ///
@@ -77,7 +81,7 @@ pub struct Page {
     pub rows: Vec<KvRow>,
     /// The rest of the range, if the page has reached its limit. The rest may be empty.
     pub next: Option<Range>,
-    /// Whether ACLs have hidden rows. Without a token, only an empty result is checked.
+    /// Whether ACLs may have hidden rows. Without a token, only an empty result is checked.
     pub is_filtered: bool,
 }
 
@@ -91,7 +95,7 @@ impl Client {
     pub async fn page(&self, range: Range) -> Result<Page> {
         let reply = self.query_range(&range, Select::Rows).await?;
         let mut is_filtered = reply.filtered;
-        let rows = self.listed(&range.query.prefix, reply).await?;
+        let rows = listed(&range.query.prefix, reply)?;
         if rows.is_empty() {
             is_filtered = self.hides_all(&range.query.prefix, is_filtered).await?;
         }

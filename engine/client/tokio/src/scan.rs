@@ -13,13 +13,14 @@ use std::{
 use curia_client_core::requests::{self, Encoded, Request};
 use curia_wire::{
     Cursor, FailureKind, KeyRange, KvRange, KvRow, Query, QueryBody, ReplyBody, Select, ShardId,
-    WatchCursor, WatchFrom, WatchPlace,
+    WatchCursor, WatchFrom, WatchPlace, WatchedKeys,
 };
 use futures_lite::{Stream, StreamExt};
 
 use crate::{
     Client, Error, Range, Result, Updates,
     error::unexpected_reply,
+    hidden::check_readable,
     reader::Reader,
     stream::{Backoff, Source},
 };
@@ -58,7 +59,7 @@ impl Scan {
         self.cursor.as_ref()
     }
 
-    /// After the stream's end, whether ACLs have hidden rows. Without a token, only an empty result is checked.
+    /// After the stream's end, whether ACLs may have hidden rows. Without a token, only an empty result is checked.
     pub fn is_filtered(&self) -> bool {
         self.is_filtered
     }
@@ -93,7 +94,7 @@ impl Client {
     /// # Errors
     ///
     /// A scan cannot continue on another server. If its own is lost after the first row, or gives up the view of a slow
-    /// reader, the stream ends with [`Error::Unavailable`]. A lost permission ends it as it does [`Self::list`].
+    /// reader, the stream ends with [`Error::Unavailable`]. A missing permission ends it as it does [`Self::list`].
     pub fn scan(&self, range: Range) -> Scan {
         let scanner = Scanner {
             client: self.clone(),
@@ -139,11 +140,14 @@ impl Source for Scanner {
                         .client
                         .hides_all(&self.range.prefix, is_filtered)
                         .await?;
-                    self.client
-                        .check_empty(&self.range.prefix, is_filtered)
-                        .await?;
                 }
-                let places: Option<_> = self.parts.iter().map(|part| part.place).collect();
+                let keys = WatchedKeys::new(&self.range.prefix, false);
+                let of_prefix = |place: WatchPlace| WatchPlace {
+                    origin: keys.origin(place.origin),
+                    ..place
+                };
+                let places = self.parts.iter().map(|part| part.place.map(of_prefix));
+                let places: Option<_> = places.collect();
                 let cursor = places.map(WatchCursor);
                 items.push_back(Item::End {
                     cursor,
@@ -151,9 +155,7 @@ impl Source for Scanner {
                 });
                 return Ok(false);
             };
-            if !std::mem::replace(&mut self.has_rows, true) {
-                self.client.note_shown(&self.range.prefix, &row.key);
-            }
+            self.has_rows = true;
             items.push_back(Item::Row(row));
         }
         Ok(true)
@@ -270,6 +272,7 @@ impl Part {
         let piece = reader.piece().await?;
         let warnings = &client.settings().warnings;
         warnings.check_read(&self.query.body, &piece);
+        check_readable(prefix_of(&self.query.body), &piece)?;
         let is_last = !piece.more;
         let read = requests::rows(piece)?;
         self.is_filtered |= read.filtered;
@@ -285,6 +288,14 @@ impl Part {
             self.reader = None;
         }
         Ok(())
+    }
+}
+
+fn prefix_of(listing: &QueryBody) -> &[u8] {
+    match listing {
+        QueryBody::KvList { prefix, .. } | QueryBody::KvWatch { prefix, .. } => prefix,
+        QueryBody::KvRange(range) => &range.prefix,
+        _ => b"",
     }
 }
 

@@ -47,10 +47,10 @@ impl Warnings {
 
     fn check_listing(&self, prefix: &[u8], reply: &Reply) {
         self.check_key(prefix);
-        if reply.filtered {
+        if reply.filtered || reply.nothing_readable {
             let prefix = String::from_utf8_lossy(prefix);
             self.once(&format!(
-                "ACLs hide keys below {prefix:?}; the token needs key:read on them"
+                "ACLs may hide keys below {prefix:?}; the token needs key:read on them"
             ));
         }
     }

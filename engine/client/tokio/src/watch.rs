@@ -67,7 +67,7 @@ impl Watch {
     }
 
     /// Goes on after the cursor of an earlier watch of the same keys. An [`Event::State`] comes only if the changes
-    /// since then are no longer known.
+    /// since then are no longer known, or if the cursor is of other keys.
     pub fn after(self, cursor: WatchCursor) -> Self {
         Self {
             after: Some(cursor),
@@ -90,7 +90,7 @@ pub struct Update {
     pub is_last: bool,
     /// Whether the event is the deletion of a key whose TTL has ended.
     pub is_expiry: bool,
-    /// Whether the event is a state from which ACLs have hidden rows. **A missing key may then still exist.** Without a
+    /// Whether the event is a state from which ACLs may hide rows. **A missing key may then still exist.** Without a
     /// token, only an empty state is checked.
     pub is_filtered: bool,
     /// False if the watch has reached no leader for 10 s, or a stale one is at a server without a leader. Changes may
@@ -128,9 +128,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The stream ends with [`Error::Refused`](crate::Error::Refused) in place of an empty state, if the token has lost
-    /// the permission to read the keys that were shown. [`Self::watch_with`] [marks](Update::is_filtered) such a state,
-    /// and goes on.
+    /// The stream ends with [`Error::Refused`](crate::Error::Refused) in place of an empty state, if the token may read
+    /// no key with the prefix, or has lost those that were shown. [`Self::watch_with`] [marks](Update::is_filtered) such
+    /// a state, and goes on.
     pub fn watch_prefix(&self, prefix: impl AsRef<[u8]>) -> Updates<Event> {
         self.events(Watch::prefix(prefix))
     }
@@ -172,8 +172,10 @@ impl Client {
 
     fn events(&self, watch: Watch) -> Updates<Event> {
         let client = self.with_read_mode(ReadMode::Default);
+        let mut follower = Follower::new(client, watch);
+        follower.queries.must_read = true;
         Updates::new(Events {
-            follower: Follower::new(client, watch),
+            follower,
             shown: None,
         })
     }
@@ -182,7 +184,7 @@ impl Client {
 /// A watch without the updates that have no event.
 struct Events {
     follower: Follower,
-    /// A key that the token was allowed to read.
+    /// A key that the token was allowed to read. Only a read of it shows a lost permission at a server of release 0.10.
     shown: Option<Bytes>,
 }
 

@@ -65,6 +65,16 @@ const (
 	prime5 uint64 = 0x27d4eb2f165667c5
 )
 
+// WatchedKeys returns the digest of the key or prefix of a watch. A stored
+// origin is that of a reply XOR this digest.
+func WatchedKeys(prefix string, isExact bool) uint64 {
+	kind := byte(0)
+	if isExact {
+		kind = 1
+	}
+	return xxh64(append([]byte{kind}, prefix...))
+}
+
 // xxh64 returns the hash XXH64 of b, with the seed 0. The standard library
 // lacks it, and it would be the module's only dependency.
 func xxh64(b []byte) uint64 {

@@ -76,8 +76,10 @@ type Reply struct {
 	Index       uint64
 	KnownLeader bool
 	More        bool // whether further pieces follow
-	Filtered    bool // whether ACLs have hidden rows of this piece or an earlier one
+	Filtered    bool // whether ACLs may have hidden rows
 	Body        Body
+
+	NothingReadable bool // whether the token's rules allow no key of a listing; never from release 0.10
 
 	OK        bool       // of BodyWritten
 	Rows      []Row      // of BodyRows and BodyTxnResult
@@ -136,6 +138,7 @@ func DecodeReply(payload []byte) (Reply, error) {
 	r := flat.NewReader(payload)
 	t := r.Root()
 	reply := Reply{Index: t.Uint64(0), KnownLeader: t.Bool(1), More: t.Bool(3), Body: Body(t.Uint8(4)), Filtered: t.Bool(6)}
+	reply.NothingReadable = t.Bool(7)
 	err := reply.decodeBody(t)
 	if r.Err() != nil {
 		err = Damaged("%v", r.Err())

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_wire::{Reply, WatchCursor};
+use curia_wire::{Reply, WatchCursor, WatchedKeys};
 use tokio::time::{Sleep, sleep};
 
 use super::{
@@ -60,6 +60,7 @@ struct Asking {
 
 pub(super) struct Follower {
     pub queries: Queries,
+    keys: WatchedKeys,
     /// `None` while a state is due.
     tracker: Option<Tracker>,
     parts: Vec<Asking>,
@@ -73,10 +74,12 @@ pub(super) struct Follower {
 impl Follower {
     pub fn new(client: Client, watch: Watch) -> Self {
         let mut follower = Self {
+            keys: WatchedKeys::new(&watch.prefix, watch.is_key),
             queries: Queries {
                 client,
                 prefix: watch.prefix,
                 is_key: watch.is_key,
+                must_read: false,
             },
             tracker: None,
             parts: Vec::new(),
@@ -186,7 +189,9 @@ impl Follower {
         let changes = changes(reply.body)?;
         // A leader is behind the cursor only if an outage recovery has cut the log.
         let is_cut = !self.queries.is_stale() && reply.index < tracker.next(at).1.index;
-        if is_cut || !tracker.is_continued_by(at, &changes, self.queries.client.placement()) {
+        let is_continued = tracker.adopt_origin(at, self.keys, changes.origin)
+            && tracker.is_continued_by(&changes, self.queries.client.placement());
+        if is_cut || !is_continued {
             self.start_over();
             return Ok(());
         }

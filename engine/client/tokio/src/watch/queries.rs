@@ -6,14 +6,17 @@ use bytes::Bytes;
 use curia_client_core::requests;
 use curia_wire::{
     Cursor, FailureKind, Index, KvChanges, KvRow, QueryBody, ReadMode, Reply, ReplyBody, ShardId,
-    WatchCursor, WatchFrom, WatchPlace,
+    WatchCursor, WatchFrom, WatchPlace, WatchedKeys,
 };
 use tokio::{
     select,
     time::{sleep, timeout},
 };
 
-use crate::{Client, Error, Result, client::Seen, error::unexpected_reply, stream::Backoff};
+use crate::{
+    Client, Error, Result, client::Seen, error::unexpected_reply, hidden::check_readable,
+    stream::Backoff,
+};
 
 /// How long a query waits for a change. Each reply moves the cursor, so a quiet watch stays within the history.
 const WAIT: Duration = Duration::from_secs(8);
@@ -28,6 +31,8 @@ pub(super) struct Queries {
     pub client: Client,
     pub prefix: Bytes,
     pub is_key: bool,
+    /// Whether a prefix under which the token may read nothing is an error, and not an empty state.
+    pub must_read: bool,
 }
 
 /// The rows that a watch starts with.
@@ -95,6 +100,7 @@ impl Queries {
             let rows = self.ask(shard, WatchFrom::Rows).await?;
             let origin = self.origin(shard).await?;
             if origin == before {
+                let origin = WatchedKeys::new(&self.prefix, self.is_key).origin(origin);
                 let cursor = Cursor::behind(rows.index);
                 return Ok((self.state(rows)?, WatchPlace { origin, cursor }));
             }
@@ -103,7 +109,10 @@ impl Queries {
     }
 
     fn state(&self, reply: Reply) -> Result<State> {
-        let is_filtered = reply.filtered && !self.is_key;
+        if self.must_read {
+            check_readable(&self.prefix, &reply)?;
+        }
+        let is_filtered = (reply.filtered || reply.nothing_readable) && !self.is_key;
         let mut rows = requests::rows(reply)?.value;
         // Release 0.9 answers for an exact key as for a prefix.
         rows.retain(|row| !self.is_key || row.key == self.prefix);

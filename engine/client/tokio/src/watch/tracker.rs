@@ -7,7 +7,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use curia_wire::{ChangeOp, Cursor, KvChange, KvChanges, Placement, ShardId, WatchCursor};
+use curia_wire::{
+    ChangeOp, Cursor, KvChange, KvChanges, Placement, ShardId, WatchCursor, WatchedKeys,
+};
 
 use super::{Event, Update};
 
@@ -68,15 +70,20 @@ impl Tracker {
         Update::at(self.parts[part].shard, index, Some(self.cursor.clone()))
     }
 
-    /// Whether a reply continues a part. Each shard reports the delete of a prefix that spans them at its own time, and a
+    /// Gives a part the origin for that of a reply. False if its place is of another history, or of other keys.
+    pub fn adopt_origin(&mut self, part: usize, keys: WatchedKeys, of_reply: u64) -> bool {
+        let own = keys.origin(of_reply);
+        let stored = std::mem::replace(&mut self.cursor.0[part].origin, own);
+        keys.resumes(stored, own)
+    }
+
+    /// Whether a reply continues its part. Each shard reports the delete of a prefix that spans them at its own time, and a
     /// cache would also apply it to newer keys of the others.
-    pub fn is_continued_by(&self, part: usize, reply: &KvChanges, placement: &Placement) -> bool {
+    pub fn is_continued_by(&self, reply: &KvChanges, placement: &Placement) -> bool {
         let spans = |change: &KvChange| {
             change.op == ChangeOp::DeleteTree && placement.spans_shards(&change.row.key)
         };
-        !reply.gone
-            && reply.origin == self.cursor.0[part].origin
-            && !(self.parts.len() > 1 && reply.changes.iter().any(spans))
+        !(reply.gone || self.parts.len() > 1 && reply.changes.iter().any(spans))
     }
 
     /// Takes a reply that continues a part, and appends the changes of the indexes that are now complete.

@@ -139,6 +139,8 @@ pub(crate) struct Reply {
     pub(crate) warnings: Vec<String>,
     /// Whether ACLs may have hidden a part of a listing.
     pub(crate) may_be_filtered: bool,
+    /// Whether the token's rules allow no key of a listing.
+    pub(crate) is_nothing_readable: bool,
     /// Whether it has `X-Curia-Whole-Prefix`, with which a server confirms that ACLs hide nothing.
     pub(crate) has_whole_prefix: bool,
     /// Whether it has `X-Curia-Range`, with which a server confirms that it knows ranges.
@@ -430,6 +432,7 @@ impl Client {
         let may_be_filtered = self.may_be_filtered(response.headers());
         let lacks_leader = partial::lacks_leader(response.headers());
         let is_from_outdated_server = header("X-Curia-Outdated").is_some();
+        let is_nothing_readable = header(partial::NOTHING_READABLE).is_some();
         let has_whole_prefix = header("X-Curia-Whole-Prefix").is_some();
         let is_of_range = header("X-Curia-Range").is_some();
         let next_page_after = header("X-Curia-Next");
@@ -454,6 +457,7 @@ impl Client {
             elsewhere,
             warnings,
             may_be_filtered,
+            is_nothing_readable,
             has_whole_prefix,
             is_of_range,
             next_page_after,

@@ -11,6 +11,9 @@ use ureq::http::HeaderMap;
 use super::{Client, Reply};
 use crate::{error::CliError, format::output::note};
 
+/// In a listing of a prefix under which the token may read no key.
+pub(super) const NOTHING_READABLE: &str = "X-Curia-Nothing-Readable";
+
 /// For the question whether the agent knows a leader, which a client agent holds while it reaches no server.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -35,6 +38,7 @@ impl Client {
         let has = |name: &str, value: &str| headers.get(name).is_some_and(|it| it == value);
         // A server does not tell the anonymous token what it has hidden.
         has("X-Consul-Results-Filtered-By-ACLs", "true")
+            || has(NOTHING_READABLE, "true")
             || has("X-Consul-Default-Acl-Policy", "deny") && !self.has_token()
     }
 

@@ -46,7 +46,8 @@ use crate::{
 /// The command receives the current state as JSON on standard input, once at the start and again
 /// after every change. A missing item is null. CONSUL_INDEX holds the index. Changes that occur
 /// while the command runs are delivered together after it exits. CURIA_FILTERED is true if ACLs may
-/// hide a part of the state: an empty list then does not mean that nothing exists.
+/// hide a part of the state: an empty list then does not mean that nothing exists. If the token may
+/// read no key of a prefix, the query fails, and the command does not run.
 ///
 /// If the server stops responding, the query is retried after 5s, 20s, 45s and so on, up to 3m.
 ///

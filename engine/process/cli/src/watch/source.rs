@@ -164,6 +164,12 @@ impl Source {
     }
 
     fn read(&self, reply: Reply, asked: Option<&Mark>) -> Result<Answer, CliError> {
+        // A handler would take `null` for a prefix whose keys were deleted.
+        if reply.is_nothing_readable {
+            return Err(CliError(
+                "Permission denied: the token may read no key with this prefix; give it key:read on the prefix".into(),
+            ));
+        }
         let may_be_filtered = self.is_list() && reply.may_be_filtered;
         let mark = match self.shape {
             Shape::Hashed => Mark::Hash(reply.content_hash.clone().unwrap_or_default()),
@@ -246,6 +252,7 @@ mod tests {
             elsewhere: None,
             warnings: Vec::new(),
             may_be_filtered: false,
+            is_nothing_readable: false,
             has_whole_prefix: false,
             is_of_range: false,
             next_page_after: None,
