@@ -7,3 +7,4 @@ mod requests;
 mod shares;
 mod sockets;
 mod uncounted;
+mod waiters;

@@ -119,6 +119,20 @@ impl FrameDecoder {
         next
     }
 
+    /// After [`Self::next_frame`] has returned `None`: gives up an unfinished frame of at least `bytes_min`, with the
+    /// receive buffer. Returns its start and its whole length. The caller receives the rest, and calls [`Self::finish`].
+    pub fn take_unfinished(&mut self, bytes_min: usize) -> Option<(Vec<u8>, usize)> {
+        let length = self.unfinished.filter(|length| *length >= bytes_min)?;
+        let start = self.buffer[self.start..self.end].to_vec();
+        *self = Self::new(self.frame_bytes_max);
+        Some((start, length))
+    }
+
+    /// Makes the whole frame that [`Self::take_unfinished`] has given up the next one.
+    pub fn finish(&mut self, frame: Bytes) {
+        self.complete = frame;
+    }
+
     fn take_frame(&mut self) -> Result<Option<Frame>, WireError> {
         if self.complete.is_empty() {
             let stop = self.end_of_complete()?;

@@ -14,6 +14,7 @@ use std::{
     future::poll_fn,
     hash::Hash,
     rc::{Rc, Weak},
+    sync::Arc,
     task::{Poll, Waker},
 };
 
@@ -179,8 +180,8 @@ pub trait Producer {
 pub struct SharedRows {
     /// The rows.
     pub rows: TimedRows,
-    /// Counts them, because they outlive their replacement in the state.
-    pub charge: Charge,
+    /// Count them, because they outlive their replacement in the state. All readers of a long row share its charge.
+    pub charges: Vec<Arc<Charge>>,
 }
 
 /// One piece of an answer.

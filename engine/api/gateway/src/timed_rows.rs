@@ -28,4 +28,11 @@ impl RowBatch for TimedRows {
     fn ttl_ms(&self, at: usize) -> u64 {
         self.ttls_ms.get(at).copied().unwrap_or(0)
     }
+
+    fn to_row(&self, at: usize) -> wire::KvRow {
+        wire::KvRow {
+            ttl_ms: self.ttl_ms(at),
+            ..self.rows[at].to_wire()
+        }
+    }
 }

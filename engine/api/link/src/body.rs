@@ -10,11 +10,15 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
+use curia_budget::{Budget, Charge, HELD_BYTES_MIN, Kind};
 use curia_gateway::json_stream::JsonStream;
 use futures_lite::{AsyncRead, Stream, StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body, Frame, SizeHint};
 use wire::{Failure, FailureKind};
+
+/// No body is read ahead of its client once responses take their share of the budget divided by this.
+const BUFFERED_DIVISOR: usize = 2;
 
 /// Why a body ended early.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -62,12 +66,50 @@ impl LinkBody {
     }
 
     /// Reads into memory until the body ends or exceeds `bytes_max`. The body still yields all its bytes.
-    pub async fn buffer(&mut self, bytes_max: usize) -> Result<(), Broken> {
-        if self.rest.is_none() || self.size_hint().lower() > bytes_max as u64 {
+    pub fn buffer(&mut self, bytes_max: usize) -> impl Future<Output = Result<(), Broken>> {
+        self.buffer_while(bytes_max, |_| true)
+    }
+
+    /// As [`Self::buffer`], for a body that may be passed on instead: it also stops when the memory budget has too little
+    /// room. What it has read is charged until it is sent.
+    pub async fn buffer_if_room(&mut self, bytes_max: usize) -> Result<(), Broken> {
+        let budget = Budget::process();
+        let length = self.size_hint().lower() as usize;
+        let mut charge: Option<Charge> = None;
+        let may_grow = |read_bytes: usize| {
+            let bytes = length.max(read_bytes);
+            if bytes < HELD_BYTES_MIN || charge.as_ref().is_some_and(|held| held.bytes() >= bytes) {
+                return true;
+            }
+            if budget.is_used_beyond(Kind::Responses, BUFFERED_DIVISOR) {
+                return false;
+            }
+            charge = Some(budget.charge(Kind::Responses, bytes));
+            true
+        };
+        self.buffer_while(bytes_max, may_grow).await?;
+        // A buffer that is not unique has its charge.
+        if self.buffered.len() >= HELD_BYTES_MIN && self.buffered.is_unique() {
+            self.buffered =
+                budget.charge_buffer(Kind::Responses, std::mem::take(&mut self.buffered));
+        }
+        Ok(())
+    }
+
+    /// `may_grow` gets the bytes that have been read, before each further piece.
+    async fn buffer_while(
+        &mut self,
+        bytes_max: usize,
+        mut may_grow: impl FnMut(usize) -> bool,
+    ) -> Result<(), Broken> {
+        if self.rest.is_none()
+            || self.size_hint().lower() > bytes_max as u64
+            || !may_grow(self.buffered.len())
+        {
             return Ok(());
         }
         let mut buffered = BytesMut::new();
-        while buffered.len() <= bytes_max {
+        while buffered.len() <= bytes_max && may_grow(buffered.len()) {
             match self.next().await? {
                 // Most bodies are one piece, which needs no copy.
                 Some(piece)

@@ -47,7 +47,7 @@ impl<F: Future + 'static> Executor<F> for Spawner {
 pub(super) fn client() -> hyper::client::conn::http2::Builder<Spawner> {
     let mut builder = hyper::client::conn::http2::Builder::new(Spawner);
     builder
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_stream_window_size(crate::response_window_bytes())
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
         .max_frame_size(FRAME_BYTES_MAX as u32)

@@ -32,6 +32,7 @@ mod sender;
 mod tests;
 mod traffic;
 pub mod wan;
+mod window;
 
 pub use body::{Broken, LinkBody};
 #[cfg(feature = "fuzzing")]
@@ -53,3 +54,4 @@ pub use routes::{LinkCall, LinkPeer, LinkRoutes, call, check_rules, open};
 pub use routes::{ROUTES_PREFIX, internal_response};
 pub use sender::{Answer, Link, LinkError};
 pub use traffic::{InFlight, Traffic};
+pub use window::{fit_response_window, response_window_bytes};

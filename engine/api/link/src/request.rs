@@ -183,11 +183,11 @@ pub async fn exchange(
     request: &LinkRequest,
     hold: Duration,
 ) -> Result<Response<LinkBody>, LinkError> {
-    let answer = exchange_buffering(links, request, None, hold, BUFFERED_BYTES_MAX).await;
+    let answer = exchange_buffering(links, request, None, hold, Buffering::Always).await;
     answer?.into_response()
 }
 
-/// As [`exchange`], but reads no more of the response than the stream's window would hold anyway.
+/// As [`exchange`], but reads no more of the response than the largest window would hold, and the budget has room for.
 pub async fn relay(
     links: &dyn Links,
     request: &LinkRequest,
@@ -203,7 +203,16 @@ pub fn relay_kv(
     kv: Option<&KvRequest<'_>>,
     hold: Duration,
 ) -> impl Future<Output = Result<Answer, LinkError>> {
-    exchange_buffering(links, request, kv, hold, STREAM_WINDOW_BYTES as usize)
+    exchange_buffering(links, request, kv, hold, Buffering::IfRoom)
+}
+
+/// How much of a response is read before it is returned.
+#[derive(Clone, Copy)]
+enum Buffering {
+    /// Up to [`BUFFERED_BYTES_MAX`].
+    Always,
+    /// Up to [`STREAM_WINDOW_BYTES`], within the memory budget.
+    IfRoom,
 }
 
 async fn exchange_buffering(
@@ -211,7 +220,7 @@ async fn exchange_buffering(
     request: &LinkRequest,
     kv: Option<&KvRequest<'_>>,
     hold: Duration,
-    bytes_max: usize,
+    buffering: Buffering,
 ) -> Result<Answer, LinkError> {
     let deadline = request.wait_until.unwrap_or_else(Instant::now) + hold;
     let mut refusing = Vec::new();
@@ -241,7 +250,7 @@ async fn exchange_buffering(
             link.unusable().await;
             Err(link.lost(&"the link was given up"))
         };
-        let outcome = attempt(&link, request, kv, bytes_max).or(moved).await;
+        let outcome = attempt(&link, request, kv, buffering).or(moved).await;
         let error = match outcome {
             Ok(refusal) if request.is_refused_by(&refusal) => {
                 refusing.push(link);
@@ -267,7 +276,7 @@ async fn attempt(
     link: &Link,
     request: &LinkRequest,
     kv: Option<&KvRequest<'_>>,
-    bytes_max: usize,
+    buffering: Buffering,
 ) -> Result<Answer, LinkError> {
     let mut response = match link.ask(request, kv).await? {
         Answer::Response(response) => response,
@@ -275,7 +284,11 @@ async fn attempt(
     };
     let has_length = || response.headers().contains_key(header::CONTENT_LENGTH);
     if !response.body().is_complete() && (request.wait_until.is_some() || has_length()) {
-        let buffered = response.body_mut().buffer(bytes_max).await;
+        let body = response.body_mut();
+        let buffered = match buffering {
+            Buffering::Always => body.buffer(BUFFERED_BYTES_MAX).await,
+            Buffering::IfRoom => body.buffer_if_room(STREAM_WINDOW_BYTES as usize).await,
+        };
         buffered.map_err(|broken| link.lost(&broken))?;
     }
     Ok(Answer::Response(response))

@@ -296,6 +296,11 @@ impl Budget {
         self.room_bytes(kind) > 0
     }
 
+    /// Whether a kind has taken more than what it may take divided by `divisor`.
+    pub fn is_used_beyond(&self, kind: Kind, divisor: usize) -> bool {
+        ((divisor - 1) * self.used_bytes(kind)) as isize > self.room_bytes(kind)
+    }
+
     /// Whether clients that do not read their results hold so much that they should be disconnected.
     pub fn has_too_much_unread(&self) -> bool {
         // They may also hold former versions of a cached result, which no eviction frees.

@@ -33,6 +33,7 @@ pub mod task;
 #[cfg(test)]
 mod test_executors;
 pub mod timer;
+pub mod unsent;
 pub mod watchdog;
 pub mod worker_thread;
 pub mod write_buffer;

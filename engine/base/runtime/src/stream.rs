@@ -20,7 +20,10 @@ use futures_lite::{AsyncRead, AsyncWrite, future::poll_fn};
 use socket2::Socket;
 
 pub use crate::raw_stream::Outgoing;
-use crate::raw_stream::{NoWait, Polled, RawStream};
+use crate::{
+    raw_stream::{NoWait, Polled, RawStream},
+    unsent,
+};
 
 /// Bytes that the kernel may hold without sending them, on a connection that [limits](Stream::limit_unsent) them.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
@@ -34,6 +37,8 @@ pub struct Stream {
     tls: Option<SharedSession>,
     /// Plaintext bytes that a pending write has encrypted.
     encrypted: usize,
+    /// Counts their ciphertext, if it is long.
+    ciphertext: Option<Box<curia_budget::Charge>>,
 }
 
 /// A connection that belongs to no executor, and can be sent to any.
@@ -71,6 +76,7 @@ impl Stream {
             raw: RawStream::new(socket)?,
             tls: None,
             encrypted: 0,
+            ciphertext: None,
         })
     }
 
@@ -206,12 +212,15 @@ impl Stream {
         };
         let mut session = session.borrow_mut();
         if self.encrypted == 0 {
-            self.encrypted = session.encrypt(bufs)?;
+            self.encrypted = unsent::encrypt(&mut session, bufs)?;
         } else if self.encrypted > bufs.iter().map(|buf| buf.len()).sum() {
             let error = io::Error::other("an earlier write was abandoned");
             return Poll::Ready(Err(error));
         }
-        ready!(poll_flush(&mut session, &mut self.raw, cx))?;
+        let flushed = poll_flush(&mut session, &mut self.raw, cx);
+        self.ciphertext =
+            unsent::charge_ciphertext(usize::from(flushed.is_pending()) * self.encrypted);
+        ready!(flushed)?;
         Poll::Ready(Ok(std::mem::take(&mut self.encrypted)))
     }
 

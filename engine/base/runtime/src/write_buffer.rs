@@ -8,17 +8,21 @@
 //! have more room than long ones, and so pass those that wait. Only a [client's](WriteBuffer::of_client) connection
 //! is ever ended, when it does not read while the memory budget has no room for responses.
 //!
+//! A long frame for a client is counted as soon as it is pushed. While responses crowd the budget, it is replaced by
+//! [blocks that equal frames share](unsent), and without any room such frames are encoded one by one.
+//!
 //! A connection that a link [carries](WriteBuffer::carried) has no socket. The link takes its bytes from the buffer.
 
 use std::{
     cell::{Cell, RefCell},
+    collections::VecDeque,
     future::poll_fn,
     io,
     io::{ErrorKind, IoSlice},
     pin::Pin,
     rc::{Rc, Weak},
     task::{Context, Poll, Waker},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -33,6 +37,7 @@ use crate::{
     shares::GiveWay,
     stream::{SharedSession, Stream},
     timer::sleep,
+    unsent::{self, BLOCK_BYTES},
 };
 
 /// Unsent bytes below which a long frame is taken.
@@ -41,6 +46,14 @@ const ROOM_BYTES: usize = 128 * 1024;
 const SHORT_FRAME_BYTES_MAX: usize = 16 * 1024;
 /// Unsent bytes below which a short frame is taken: the answers of a turn fit.
 const SHORT_ROOM_BYTES: usize = 2 << 20;
+
+/// The start of a frame that is not shared, bytes. It has the request's id, and the fields that differ between replies.
+const OWN_START_BYTES_MIN: usize = 1024;
+/// The time between two long frames for an executor's clients while there is no room for responses. They cannot all wait
+/// for room, which slow readers could keep from the others.
+const PAUSE: Duration = Duration::from_millis(25);
+/// Empty buffers are kept only while responses take at most their share divided by this.
+const KEPT_DIVISOR: usize = 8;
 
 /// How long a client may take nothing while there is no room for responses.
 pub const STALL_MAX: Duration = Duration::from_secs(1);
@@ -56,15 +69,19 @@ pub struct WriteBuffer {
     has_progress: Cell<bool>,
     /// Shared with the read half.
     tls: Option<SharedSession>,
+    /// Output that precedes the buffer. Each long piece has a charge of its own.
+    pieces: RefCell<VecDeque<Bytes>>,
+    /// Their unsent bytes, including those of the piece that the waiting task has taken.
+    pieces_bytes: Cell<usize>,
     buffer: RefCell<BytesMut>,
     /// A task is waiting for the kernel to take more.
     waiting: Cell<bool>,
     /// A task will flush after the others have run.
     flush_scheduled: Cell<bool>,
     closed: Cell<bool>,
-    /// Bytes that the waiting task has taken out of the buffer and not yet sent.
-    sending: Cell<usize>,
     queue: RefCell<SendQueue>,
+    kind: Kind,
+    /// Counts the buffer.
     charge: RefCell<Charge>,
     is_client: bool,
 }
@@ -88,13 +105,7 @@ impl futures_lite::Stream for Output {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let write_buffer = &*self.0;
-        let mut buffer = write_buffer.buffer.borrow_mut();
-        let length = buffer.len().min(OUTPUT_PIECE_BYTES_MAX);
-        let piece = buffer.split_to(length).freeze();
-        if buffer.is_empty() && buffer.capacity() > ROOM_BYTES {
-            *buffer = BytesMut::new();
-        }
-        drop(buffer);
+        let piece = write_buffer.take_output();
         write_buffer.count();
         if !piece.is_empty() {
             write_buffer.has_progress.set(true);
@@ -150,6 +161,7 @@ impl WriteBuffer {
     ) -> Rc<Self> {
         Rc::new(Self {
             charge: Budget::process().charge(kind, 0).into(),
+            kind,
             is_client,
             socket,
             taker: RefCell::default(),
@@ -159,21 +171,92 @@ impl WriteBuffer {
             waiting: Cell::new(false),
             flush_scheduled: Cell::new(false),
             closed: Cell::new(false),
-            sending: Cell::new(0),
+            pieces: RefCell::default(),
+            pieces_bytes: Cell::new(0),
             queue: RefCell::default(),
         })
     }
 
     /// Lets `write` append whole frames, with or without room. They leave at the next [`Self::flush`].
     pub fn push(&self, write: impl FnOnce(&mut BytesMut)) {
-        if !self.closed.get() {
-            write(&mut self.buffer.borrow_mut());
+        if self.closed.get() {
+            return;
         }
+        let mut buffer = self.buffer.borrow_mut();
+        let before = buffer.len();
+        write(&mut buffer);
+        let pushed = buffer.len() - before;
+        drop(buffer);
+        if pushed >= HELD_BYTES_MIN && self.has_responses() {
+            self.keep_long(pushed, unsent::is_crowded());
+        }
+    }
+
+    /// Whether it has the responses to one client.
+    fn has_responses(&self) -> bool {
+        self.is_client && self.kind == Kind::Responses
+    }
+
+    /// Counts the frame of `frame_bytes` at the end of the buffer, or shares it.
+    #[cold]
+    fn keep_long(&self, frame_bytes: usize, is_shared: bool) {
+        if is_shared {
+            let buffer = self.buffer.take();
+            let blocks = (frame_bytes - OWN_START_BYTES_MIN) / BLOCK_BYTES;
+            let (own, shared) = buffer.split_at(buffer.len() - blocks * BLOCK_BYTES);
+            self.add_piece(Budget::process().charge_buffer(self.kind, Bytes::copy_from_slice(own)));
+            for block in shared.chunks(BLOCK_BYTES) {
+                self.add_piece(unsent::share(block));
+            }
+        } else if self.socket.is_none() {
+            // What the link takes of the buffer would keep all of it, uncounted.
+            self.set_aside(0);
+        }
+        self.count();
+    }
+
+    fn add_piece(&self, piece: Bytes) {
+        self.pieces_bytes.update(|bytes| bytes + piece.len());
+        self.pieces.borrow_mut().push_back(piece);
+    }
+
+    /// Makes a piece of the buffer, without its first `sent` bytes.
+    fn set_aside(&self, sent: usize) {
+        let buffer = self.buffer.take();
+        let allocated = buffer.capacity();
+        let mut piece = buffer.freeze();
+        if allocated >= HELD_BYTES_MIN {
+            piece = Budget::process().charge(self.kind, allocated).attach(piece);
+        }
+        piece.advance(sent);
+        if !piece.is_empty() {
+            self.add_piece(piece);
+        }
+    }
+
+    /// The next bytes for [`Output`]; none if there are none.
+    fn take_output(&self) -> Bytes {
+        let mut pieces = self.pieces.borrow_mut();
+        if let Some(first) = pieces.front_mut() {
+            let piece = first.split_to(first.len().min(OUTPUT_PIECE_BYTES_MAX));
+            if first.is_empty() {
+                pieces.pop_front();
+            }
+            self.pieces_bytes.update(|bytes| bytes - piece.len());
+            return piece;
+        }
+        let mut buffer = self.buffer.borrow_mut();
+        let length = buffer.len().min(OUTPUT_PIECE_BYTES_MAX);
+        let piece = buffer.split_to(length).freeze();
+        if buffer.is_empty() && buffer.capacity() > ROOM_BYTES {
+            *buffer = BytesMut::new();
+        }
+        piece
     }
 
     /// Bytes not yet taken by the kernel.
     pub fn pending(&self) -> usize {
-        self.buffer.borrow().len() + self.sending.get()
+        self.buffer.borrow().len() + self.pieces_bytes.get()
     }
 
     /// The pending bytes, and those of the frames that wait for room.
@@ -191,7 +274,33 @@ impl WriteBuffer {
         match bytes <= SHORT_FRAME_BYTES_MAX {
             true if self.is_client => !self.exceeds(self.pending(), SHORT_ROOM_BYTES - 1),
             true => self.pending() < SHORT_ROOM_BYTES,
-            false => self.pending() < ROOM_BYTES && self.queue.borrow().first().is_none(),
+            false => {
+                self.pending() < ROOM_BYTES
+                    && self.queue.borrow().first().is_none()
+                    && !self.must_pause()
+            }
+        }
+    }
+
+    fn must_pause(&self) -> bool {
+        self.has_responses() && !self.closed.get() && !self.charge.borrow().has_room()
+    }
+
+    /// Waits for room in the budget, or for this connection's turn without it.
+    async fn pause(&self) {
+        thread_local! {
+            static WAITING: Cell<u32> = const { Cell::new(0) };
+        }
+        struct Waiting;
+        impl Drop for Waiting {
+            fn drop(&mut self) {
+                WAITING.set(WAITING.get() - 1);
+            }
+        }
+        WAITING.set(WAITING.get() + 1);
+        let (_waiting, turn) = (Waiting, Instant::now() + PAUSE * WAITING.get());
+        while self.must_pause() && Instant::now() < turn {
+            sleep(PAUSE).await;
         }
     }
 
@@ -211,6 +320,9 @@ impl WriteBuffer {
             Poll::Pending
         })
         .await;
+        if bytes > SHORT_FRAME_BYTES_MAX && self.must_pause() {
+            Box::pin(self.pause()).await;
+        }
     }
 
     fn takes_next(&self) -> bool {
@@ -237,26 +349,50 @@ impl WriteBuffer {
         if self.waiting.get() || self.closed.get() {
             return self.count();
         }
+        if self.pieces_bytes.get() > 0 {
+            return self.send_later(0);
+        }
         let mut buffer = self.buffer.borrow_mut();
+        let mut rest = &buffer[..];
         let sent = match &self.tls {
-            None => send(socket, &mut buffer),
-            Some(session) => send_encrypted(socket, &mut buffer, session),
+            None => send(socket, &mut rest),
+            Some(session) => send_encrypted(socket, &mut rest, session),
         };
-        if sent.is_ok() && self.exceeds(buffer.capacity(), BUFFER_KEPT_BYTES_MAX) {
-            *buffer = BytesMut::new();
+        let taken = buffer.len() - rest.len();
+        // Not `advance`, after which the capacity would be less than the allocation.
+        if sent.is_ok() {
+            buffer.clear();
+            if buffer.capacity() >= HELD_BYTES_MIN && !self.may_keep(buffer.capacity()) {
+                *buffer = BytesMut::new();
+            }
         }
         // glommio runs a new task at once up to its first wait, and it must not find the buffer borrowed.
         drop(buffer);
-        self.count();
         match sent {
-            Ok(()) => {}
+            Ok(()) => self.count(),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.waiting.set(true);
-                crate::spawn_local(Rc::clone(self).wait()).detach();
+                self.set_aside(taken);
+                self.send_later(usize::from(self.tls.is_some()) * taken);
             }
-            Err(_) => self.close(),
+            Err(_) => self.abort(),
         }
         self.wake_next();
+    }
+
+    /// Whether an empty buffer of `bytes` is kept for the next turn. An idle connection would keep it for ever.
+    fn may_keep(&self, bytes: usize) -> bool {
+        if self.kind == Kind::Responses {
+            return bytes <= BUFFER_KEPT_BYTES_MAX
+                && !Budget::process().is_used_beyond(self.kind, KEPT_DIVISOR);
+        }
+        !self.exceeds(bytes, BUFFER_KEPT_BYTES_MAX)
+    }
+
+    /// Starts the task that waits for the kernel. At most `ciphertext_bytes` are in the TLS session.
+    fn send_later(self: &Rc<Self>, ciphertext_bytes: usize) {
+        self.count();
+        self.waiting.set(true);
+        crate::spawn_local(Rc::clone(self).wait(ciphertext_bytes)).detach();
     }
 
     /// Lets [`Output`] take the buffer.
@@ -284,15 +420,17 @@ impl WriteBuffer {
         }
     }
 
-    /// Closes a carried connection, and drops what is unsent.
+    /// Closes the connection, and drops what is unsent.
     fn abort(&self) {
         self.buffer.take();
+        self.pieces.take();
+        self.pieces_bytes.set(0);
         self.count();
         self.close();
     }
 
     fn count(&self) {
-        let bytes = self.buffer.borrow().capacity() + self.sending.get();
+        let bytes = self.buffer.borrow().capacity();
         // The charge of the connection covers the remainder.
         self.charge.borrow_mut().set(bytes - bytes % HELD_BYTES_MIN);
     }
@@ -321,7 +459,8 @@ impl WriteBuffer {
         .detach();
     }
 
-    async fn wait(self: Rc<Self>) {
+    async fn wait(self: Rc<Self>, ciphertext_bytes: usize) {
+        let ciphertext = unsent::charge_ciphertext(ciphertext_bytes);
         let socket = self.socket.as_ref().map(Socket::try_clone);
         let Some(Ok(mut stream)) = socket.map(|socket| Stream::new(socket?)) else {
             return self.close();
@@ -332,21 +471,30 @@ impl WriteBuffer {
         if stream.flush().or(self.stalled()).await.is_err() {
             self.close();
         }
-        let mut piece = BytesMut::new();
+        drop(ciphertext);
+        let mut piece = Bytes::new();
         while !self.closed.get() {
             if piece.is_empty() {
-                piece = self.buffer.take();
+                if self.pieces_bytes.get() == 0 {
+                    self.set_aside(0);
+                }
+                piece = self.pieces.borrow_mut().pop_front().unwrap_or_default();
             }
-            self.sending.set(piece.len());
             self.count();
             self.wake_next();
             if piece.is_empty() {
                 break;
             }
             match stream.write(&piece).or(self.stalled()).await {
-                Ok(sent @ 1..) => piece.advance(sent),
+                Ok(sent @ 1..) => {
+                    piece.advance(sent);
+                    self.pieces_bytes.update(|bytes| bytes - sent);
+                }
                 _ => self.close(),
             }
+        }
+        if self.closed.get() {
+            self.abort();
         }
         self.waiting.set(false);
     }
@@ -381,7 +529,7 @@ impl GiveWay for WriteBuffer {
     }
 }
 
-fn send(socket: &Socket, buffer: &mut BytesMut) -> io::Result<()> {
+fn send(socket: &Socket, buffer: &mut &[u8]) -> io::Result<()> {
     while !buffer.is_empty() {
         match socket.send_with_flags(buffer, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
             Ok(sent) => buffer.advance(sent),
@@ -392,14 +540,10 @@ fn send(socket: &Socket, buffer: &mut BytesMut) -> io::Result<()> {
     Ok(())
 }
 
-fn send_encrypted(
-    socket: &Socket,
-    buffer: &mut BytesMut,
-    session: &SharedSession,
-) -> io::Result<()> {
+fn send_encrypted(socket: &Socket, buffer: &mut &[u8], session: &SharedSession) -> io::Result<()> {
     let mut session = session.borrow_mut();
     while !buffer.is_empty() {
-        let taken = session.encrypt(&[IoSlice::new(buffer)])?;
+        let taken = unsent::encrypt(&mut session, &[IoSlice::new(buffer)])?;
         buffer.advance(taken);
         session.flush_vectored(&mut NoWait(socket))?;
     }
@@ -477,6 +621,39 @@ mod tests {
             let (write_buffer, output) = WriteBuffer::carried(Kind::Responses);
             drop(output);
             assert!(write_buffer.is_closed());
+        });
+    }
+
+    #[test]
+    fn frames_that_differ_only_at_their_start_share_the_rest_and_keep_their_order() {
+        crate::executor::block_on(async {
+            let body = Vec::from_iter((0..100_000).map(|at| (at % 251) as u8));
+            let connections = [&b"one"[..], b"another"].map(|start| {
+                let (write_buffer, far) = connection();
+                let frame = [start, &body].concat();
+                write_buffer.push(|out| out.extend_from_slice(b"before"));
+                write_buffer.push(|out| out.extend_from_slice(&frame));
+                write_buffer.keep_long(frame.len(), true);
+                write_buffer.push(|out| out.extend_from_slice(b"after"));
+                (
+                    write_buffer,
+                    far,
+                    [b"before", &frame[..], b"after"].concat(),
+                )
+            });
+            let [first, second] = connections.each_ref().map(|(write_buffer, ..)| {
+                let pieces = write_buffer.pieces.borrow();
+                Vec::from_iter(pieces.iter().skip(1).map(|piece| piece.as_ptr()))
+            });
+            assert_eq!(first.len(), body.len() / BLOCK_BYTES);
+            assert_eq!(first, second);
+            for (write_buffer, mut far, expected) in connections {
+                assert_eq!(write_buffer.pending(), expected.len());
+                write_buffer.flush();
+                let mut received = vec![0; expected.len()];
+                far.read_exact(&mut received).await.unwrap();
+                assert!(received == expected);
+            }
         });
     }
 

@@ -20,6 +20,7 @@
 
 use std::{fmt, rc::Rc, sync::Arc};
 
+use bytes::Bytes;
 use wire::{Index, KvRowRef, limits};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -97,7 +98,19 @@ fn seal(row: &mut [u8]) {
 #[derive(Clone, PartialEq, Eq)]
 pub struct KvRow(Arc<[u8]>);
 
+/// The value of a row, as the owner of a buffer.
+struct ValueOf(KvRow);
+
+impl AsRef<[u8]> for ValueOf {
+    fn as_ref(&self) -> &[u8] {
+        self.0.value()
+    }
+}
+
 impl KvRow {
+    /// Shortest value that [`Self::to_wire`] does not copy, bytes.
+    pub const SHARED_VALUE_BYTES_MIN: usize = 512;
+
     /// A row of these fields. `scratch` is kept by the caller, so that the row is the only allocation.
     ///
     /// Key and session must be within [`limits::KEY_BYTES_MAX`] and [`SESSION_BYTES_MAX`].
@@ -241,6 +254,18 @@ impl KvRow {
             modify_index: self.modify_index(),
             lock_index: self.lock_index(),
             session: self.session(),
+        }
+    }
+
+    /// The row for a reply, without a TTL. A long value is shared, because many waiters may get it at once.
+    pub fn to_wire(&self) -> wire::KvRow {
+        let row = self.as_ref();
+        if row.value.len() < Self::SHARED_VALUE_BYTES_MIN {
+            return row.to_row();
+        }
+        wire::KvRow {
+            value: Bytes::from_owner(ValueOf(self.clone())),
+            ..KvRowRef { value: b"", ..row }.to_row()
         }
     }
 

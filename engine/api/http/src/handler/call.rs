@@ -14,7 +14,7 @@ use curia_gateway::{
     json_stream::JsonStream, metrics::Timed,
 };
 use curia_query::{RecordQuery, catalog::EndpointsQuery, shared::Listing};
-use curia_runtime::timer::sleep;
+use curia_runtime::{timer::sleep, unsent};
 use futures_lite::FutureExt;
 use http::Method;
 use wire::{Failure, FailureKind, QueryBody};
@@ -411,7 +411,8 @@ impl<G: Gateway> Call<'_, G> {
         }
         // Boxed, because it would enlarge every blocking query's future.
         let gathering = async {
-            let charge = Budget::process().try_charge(Kind::Responses, WHOLE_BYTES_MAX);
+            let charge = (!unsent::is_crowded())
+                .then(|| Budget::process().charge(Kind::Responses, WHOLE_BYTES_MAX));
             let bytes = charge.as_ref().map_or(1, Charge::bytes);
             self.unless_gone(text.gather(bytes)).await
         };

@@ -154,7 +154,7 @@ async fn keep(
     let is_result = response.status() == StatusCode::OK && response.headers().contains_key(X_CACHE);
     let permissions = permissions.filter(|_| is_result);
     if permissions.is_some() {
-        let buffered = response.body_mut().buffer(BUFFERED_BYTES_MAX).await;
+        let buffered = response.body_mut().buffer_if_room(BUFFERED_BYTES_MAX).await;
         buffered.map_err(|why| {
             LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"))
         })?;

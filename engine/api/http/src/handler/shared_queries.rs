@@ -3,7 +3,7 @@
 //! Queries are equal if path, parameters and forwarded headers are, which includes token and index. The shared
 //! request ends with the wait of its first query, or when the last query is cancelled. Later queries cannot join
 //! once it has its response. A response that several queries wait for is held in memory once, up to
-//! [`BUFFERED_BYTES_MAX`].
+//! [`BUFFERED_BYTES_MAX`] and within the memory budget.
 //!
 //! That response may show a state from before a query joined. So unless their mode is `stale`, the queries that have
 //! joined share a second request, which does not wait. If nothing has changed, keys do not cross the link again, and
@@ -201,7 +201,11 @@ fn shows_state(status: StatusCode) -> bool {
 /// Reads a response into memory if it fits; `None` if it breaks off.
 async fn buffered(mut outcome: Outcome) -> Option<Outcome> {
     if let Ok(response) = &mut outcome {
-        response.body_mut().buffer(BUFFERED_BYTES_MAX).await.ok()?;
+        response
+            .body_mut()
+            .buffer_if_room(BUFFERED_BYTES_MAX)
+            .await
+            .ok()?;
     }
     Some(outcome)
 }

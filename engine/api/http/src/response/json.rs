@@ -129,7 +129,7 @@ pub(crate) fn row_members(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     members_after_value(out, style, row);
 }
 
-fn members_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
+pub(super) fn members_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     style.member(out, b"LockIndex", true);
     number(out, row.lock_index);
     style.member(out, b"Key", false);
@@ -139,7 +139,7 @@ fn members_before_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     style.member(out, b"Value", false);
 }
 
-fn members_after_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
+pub(super) fn members_after_value(out: &mut Vec<u8>, style: Style, row: &KvRowRef<'_>) {
     if !row.session.is_empty() {
         style.member(out, b"Session", false);
         string(out, row.session);

@@ -9,14 +9,24 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_budget::{Budget, Charge, Kind};
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_gateway::json_stream::JsonStream;
+use curia_runtime::unsent;
 use wire::Failure;
 
 use super::{
     json::{Indenter, Style},
+    reply::WHOLE_BYTES_MAX,
     rows::Incomplete,
 };
+
+/// Counts a text that is rendered before its response starts. Returns whether it may grow, or must be streamed.
+pub(crate) fn may_gather(text: &Vec<u8>, charge: &mut Option<Charge>) -> bool {
+    let charge = charge.get_or_insert_with(|| Budget::process().charge(Kind::Responses, 0));
+    charge.follow(text.capacity());
+    text.len() <= ANSWER_PIECE_BYTES || text.len() <= WHOLE_BYTES_MAX && !unsent::is_crowded()
+}
 
 /// The future of the next piece, which also returns the stream.
 type Taking = Pin<Box<dyn Future<Output = (JsonStream, Option<Result<Bytes, Failure>>)>>>;

@@ -32,5 +32,6 @@ pub(crate) mod reply;
 pub(crate) mod row_text;
 pub(crate) mod rows;
 pub(crate) mod send;
+mod shared_base64;
 pub(crate) mod sse;
 pub(crate) mod streams;

@@ -5,8 +5,8 @@
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
-use curia_budget::{Budget, Charge, Kind};
-use curia_link::STREAM_WINDOW_BYTES;
+use curia_budget::{Budget, Charge, HELD_BYTES_MIN, Kind};
+use curia_link::{STREAM_WINDOW_BYTES, response_window_bytes};
 use curia_runtime::{
     notify::Signal,
     owned_task::OwnedTask,
@@ -68,7 +68,9 @@ impl Reader {
 
     /// Notes whether a forwarded response may be arriving faster than it is read.
     pub(super) fn set_behind(&mut self, is_behind: bool) {
-        (self.window).set(usize::from(is_behind) * STREAM_WINDOW_BYTES as usize);
+        // The charge of the connection covers the smallest window.
+        let bytes = response_window_bytes() as usize - HELD_BYTES_MIN;
+        self.window.set(usize::from(is_behind) * bytes);
     }
 
     /// Notes that a piece leaves, and returns what to send of it.

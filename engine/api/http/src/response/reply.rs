@@ -304,7 +304,7 @@ impl<R: RowStream> ReplyBody<R> {
         let is_long = piece.len() >= HELD_BYTES_MIN;
         self.is_charged = is_long && (!may_be_shared || piece.is_unique());
         if self.is_charged {
-            piece = Budget::process().charge_buffer(Kind::Responses, piece);
+            piece = curia_runtime::unsent::keep(piece);
         }
         if is_long && (!self.is_end_stream() || piece.len() > STREAM_WINDOW_BYTES as usize) {
             self.reader
@@ -377,7 +377,7 @@ impl<R: RowStream> Body for ReplyBody<R> {
         }
         let may_be_shared = matches!(
             self.content,
-            Content::Whole(_) | Content::Shared(_) | Content::Text(_)
+            Content::Whole(_) | Content::Shared(_) | Content::Text(_) | Content::Events(_)
         );
         let polled = self.poll_content(cx);
         let polled = polled.map_ok(|frame| frame.map_data(|it| self.counted(it, may_be_shared)));

@@ -11,11 +11,16 @@ use std::{
 };
 
 use bytes::Bytes;
-use curia_budget::Charge;
+use curia_budget::{Charge, HELD_BYTES_MIN};
 use curia_config::http_limits::ANSWER_PIECE_BYTES;
 use curia_gateway::RowBatch;
+use curia_runtime::unsent;
+use wire::{KvRow, KvRowRef};
 
-use super::json::{self, Style};
+use super::{
+    json::{self, Style},
+    shared_base64,
+};
 
 /// Shortest value that is rendered lazily, bytes. A shorter one costs little more than a reference to it.
 const DEFERRED_BYTES_MIN: usize = 512;
@@ -37,6 +42,8 @@ pub(crate) struct RowText {
 #[derive(Clone)]
 enum Part {
     Text(Bytes),
+    /// Text that other responses have too, and that is therefore a piece of its own.
+    Shared(Bytes),
     /// The value of a row, from a byte on.
     Value {
         batch: Rc<dyn RowBatch>,
@@ -81,10 +88,15 @@ impl RowText {
         at: usize,
         first: bool,
     ) {
+        // A page is longer than a piece, and many waiters may gather theirs at once.
+        if self.tail.len() >= ANSWER_PIECE_BYTES && self.charge.is_none() {
+            self.end_tail();
+            self.tail
+                .reserve(ANSWER_PIECE_BYTES + 2 * DEFERRED_BYTES_MIN);
+        }
         let row = batch.row(at);
         let ttl_ms = batch.ttl_ms(at);
-        let bytes = row.value.len();
-        if bytes < DEFERRED_BYTES_MIN || self.len() + bytes <= ANSWER_PIECE_BYTES {
+        if self.fits(row.value) {
             return json::row(&mut self.tail, style, &row, ttl_ms, first);
         }
         json::row_before_value(&mut self.tail, style, &row, first);
@@ -92,16 +104,47 @@ impl RowText {
         json::row_after_value(&mut self.tail, style, &row, ttl_ms);
     }
 
+    /// Appends what [`json::row_members`] does, for a row that many get at once. `owned` returns the same row.
+    pub(crate) fn push_members(&mut self, row: &KvRowRef<'_>, owned: impl FnOnce() -> KvRow) {
+        if self.fits(row.value) {
+            return json::row_members(&mut self.tail, Style::Compact, row);
+        }
+        json::members_before_value(&mut self.tail, Style::Compact, row);
+        self.tail.push(b'"');
+        let owned = owned();
+        let is_long = row.value.len() >= HELD_BYTES_MIN;
+        match is_long.then(|| shared_base64::of(&owned.value)).flatten() {
+            Some(text) => {
+                self.end_tail();
+                self.parts_bytes += text.len();
+                self.parts.push_back(Part::Shared(text));
+            }
+            None => self.defer(Rc::new(vec![owned]), 0, true),
+        }
+        self.tail.push(b'"');
+        json::members_after_value(&mut self.tail, Style::Compact, row);
+    }
+
+    /// Whether a value is rendered at once.
+    fn fits(&self, value: &[u8]) -> bool {
+        value.len() < DEFERRED_BYTES_MIN || self.len() + value.len() <= ANSWER_PIECE_BYTES
+    }
+
+    /// Makes the tail a part, which is counted or shared.
+    fn end_tail(&mut self) {
+        self.parts_bytes += self.tail.len();
+        let text = unsent::keep(mem::take(&mut self.tail).into());
+        self.parts.push_back(Part::Text(text));
+    }
+
     fn defer(&mut self, batch: Rc<dyn RowBatch>, row: usize, is_base64: bool) {
         let bytes = batch.row(row).value.len();
-        self.parts_bytes += self.tail.len();
+        self.end_tail();
         self.parts_bytes += if is_base64 {
             bytes.div_ceil(3) * 4
         } else {
             bytes
         };
-        self.parts
-            .push_back(Part::Text(mem::take(&mut self.tail).into()));
         self.parts.push_back(Part::Value {
             batch,
             row,
@@ -112,7 +155,15 @@ impl RowText {
 
     /// Takes the next piece; it is empty at the end.
     pub(crate) fn take_piece(&mut self) -> Bytes {
-        self.take(ANSWER_PIECE_BYTES)
+        match self.parts.front() {
+            Some(Part::Shared(text)) => {
+                let text = text.clone();
+                self.parts.pop_front();
+                self.parts_bytes -= text.len();
+                text
+            }
+            _ => self.take(ANSWER_PIECE_BYTES),
+        }
     }
 
     /// About `bytes` from about `offset` on. They stay in the queue, and nothing before them is rendered.
@@ -133,7 +184,7 @@ impl RowText {
         out
     }
 
-    /// All of the text.
+    /// All of a text without [shared members](Self::push_members).
     pub(crate) fn whole(mut self) -> Bytes {
         self.take(self.len())
     }
@@ -148,16 +199,21 @@ impl RowText {
         Poll::Ready(Some(self.take_piece()).filter(|piece| !piece.is_empty()))
     }
 
-    /// Takes about `bytes`.
+    /// Takes about `bytes`, or what precedes a shared part.
     fn take(&mut self, bytes: usize) -> Bytes {
         if self.is_rendered() {
             self.charge = None;
             return mem::take(&mut self.tail).into();
         }
         // Base64 and the end of a row may go a little beyond.
-        let mut out = Vec::with_capacity(self.len().min(bytes + DEFERRED_BYTES_MIN));
+        let own_bytes = match (self.parts.front(), self.parts.get(1)) {
+            (Some(Part::Text(text)), Some(Part::Shared(_))) => text.len(),
+            _ => self.len(),
+        };
+        let mut out = Vec::with_capacity(own_bytes.min(bytes + DEFERRED_BYTES_MIN));
         while out.len() < bytes
             && let Some(part) = self.parts.front_mut()
+            && !matches!(part, Part::Shared(_))
         {
             if part.render(bytes - out.len(), &mut out) {
                 self.parts.pop_front();
@@ -176,7 +232,9 @@ impl Part {
     /// Drops about `bytes` of the part's text. Returns how many of them lie beyond its end.
     fn skip(&mut self, bytes: usize) -> usize {
         match self {
-            Self::Text(text) => bytes - text.split_to(bytes.min(text.len())).len(),
+            Self::Text(text) | Self::Shared(text) => {
+                bytes - text.split_to(bytes.min(text.len())).len()
+            }
             Self::Value {
                 batch,
                 row,
@@ -197,7 +255,7 @@ impl Part {
     /// Appends about `bytes` of the part; whether that was the last of it.
     fn render(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         match self {
-            Self::Text(text) => {
+            Self::Text(text) | Self::Shared(text) => {
                 out.extend_from_slice(&text.split_to(bytes.min(text.len())));
                 text.is_empty()
             }
@@ -227,7 +285,7 @@ impl Part {
 
 #[cfg(test)]
 mod tests {
-    use wire::{Index, KvRow};
+    use wire::Index;
 
     use super::*;
 
@@ -254,6 +312,41 @@ mod tests {
             assert_eq!(all.len() + text.len(), length);
         }
         all
+    }
+
+    #[test]
+    fn a_long_text_of_short_rows_is_kept_in_counted_parts() {
+        let batch = rows(&[100; 1000]);
+        let (mut text, mut expected) = (RowText::default(), Vec::new());
+        for at in 0..batch.len() {
+            text.push_row(Style::Compact, &batch, at, at == 0);
+            json::row(&mut expected, Style::Compact, &batch.row(at), 0, at == 0);
+            assert!(text.tail.len() < ANSWER_PIECE_BYTES + 1024);
+        }
+        let mut all = Vec::new();
+        while text.len() > 0 {
+            all.extend_from_slice(&text.take_piece());
+        }
+        assert!(all == expected);
+    }
+
+    #[test]
+    fn watches_share_the_text_of_a_long_value() {
+        let batch = rows(&[7, 100_000, DEFERRED_BYTES_MIN, 100_001]);
+        let (mut text, mut other) = (RowText::default(), RowText::default());
+        let mut expected = Vec::new();
+        for row in &*batch {
+            text.push_members(&row.borrow(), || row.clone());
+            other.push_members(&row.borrow(), || row.clone());
+            json::row_members(&mut expected, Style::Compact, &row.borrow());
+        }
+        let mut all = Vec::new();
+        while text.len() > 0 {
+            let (piece, others) = (text.take_piece(), other.take_piece());
+            assert!(piece.len() < 2048 || piece.as_ptr() == others.as_ptr());
+            all.extend_from_slice(&piece);
+        }
+        assert!(all == expected);
     }
 
     #[test]

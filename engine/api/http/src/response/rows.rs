@@ -112,8 +112,9 @@ impl<R: RowStream> Listing<R> {
     /// As [`Self::gather`], and goes on up to [`WHOLE_BYTES_MAX`] if the memory budget has room. Only a listing that is
     /// complete before its response starts can be compressed.
     pub(crate) async fn gather_whole(&mut self) -> Result<bool, Failure> {
-        if self.gather().await? {
-            return Ok(true);
+        let has_ended = self.gather().await?;
+        if has_ended || curia_runtime::unsent::is_crowded() {
+            return Ok(has_ended);
         }
         let Some(charge) = Budget::process().try_charge(Kind::Responses, WHOLE_BYTES_MAX) else {
             return Ok(false);

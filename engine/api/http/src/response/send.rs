@@ -5,9 +5,8 @@
 
 use std::{io, io::Write, pin::Pin, time::SystemTime};
 
-use curia_budget::{Budget, Kind};
 use curia_gateway::RowStream;
-use curia_runtime::{pacing, reactor::let_others_run};
+use curia_runtime::{pacing, reactor::let_others_run, unsent};
 use futures_lite::future::{poll_fn, poll_once};
 use hyper::body::Body;
 
@@ -59,9 +58,7 @@ impl Sender {
             _ if framing == Framing::NoBody => {}
             Content::Empty => {}
             Content::Whole(body) if body.len() <= COPIED_BYTES_MAX => out.extend_from_slice(&body),
-            Content::Whole(body) if body.is_unique() => {
-                long = Budget::process().charge_buffer(Kind::Responses, body);
-            }
+            Content::Whole(body) if body.is_unique() => long = unsent::keep(body),
             Content::Whole(body) => long = body,
             Content::Shared(shared) => long = shared.text().clone(),
             content => {

@@ -19,10 +19,12 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
+use curia_config::http_limits::ANSWER_PIECE_BYTES;
+use curia_gateway::RowBatch;
 use futures_lite::Stream;
-use wire::{ChangeOp, Cursor, Index, KvChange, KvRowRef, ShardId, WatchPlace};
+use wire::{ChangeOp, Cursor, Index, KvChange, ShardId, WatchPlace};
 
-use super::{json, json::Style};
+use super::{json, row_text::RowText};
 use crate::response::rows::Incomplete;
 
 /// About what an event has beside its row, bytes.
@@ -39,11 +41,11 @@ pub(crate) struct Progress {
 }
 
 /// An initial row.
-pub(crate) fn row(out: &mut Vec<u8>, row: &KvRowRef<'_>) {
-    open(out, "row");
-    out.push(b'{');
-    json::row_members(out, Style::Compact, row);
-    out.extend_from_slice(b",\"Op\":\"set\"}\n\n");
+pub(crate) fn row(text: &mut RowText, batch: &impl RowBatch, at: usize) {
+    open(&mut text.tail, "row");
+    text.tail.push(b'{');
+    text.push_members(&batch.row(at), || batch.to_row(at));
+    text.tail.extend_from_slice(b",\"Op\":\"set\"}\n\n");
 }
 
 /// Marks the end of the initial rows.
@@ -56,18 +58,21 @@ pub(crate) fn synced(out: &mut Vec<u8>, index: Index, id: impl Iterator<Item = W
 
 /// One change. `is_last`: no further change of its index follows.
 pub(crate) fn change(
-    out: &mut Vec<u8>,
+    text: &mut RowText,
     change: &KvChange,
     is_last: bool,
     id: impl Iterator<Item = WatchPlace>,
 ) {
     let row = change.row.borrow();
-    out.reserve(json::row_size_hint(&row) + EVENT_BYTES);
+    let out = &mut text.tail;
+    if row.value.len() <= ANSWER_PIECE_BYTES {
+        out.reserve(json::row_size_hint(&row) + EVENT_BYTES);
+    }
     open(out, "change");
     out.push(b'{');
     match change.op {
         ChangeOp::Set | ChangeOp::Lock | ChangeOp::Unlock => {
-            json::row_members(out, Style::Compact, &row);
+            text.push_members(&row, || change.row.clone());
         }
         ChangeOp::Delete | ChangeOp::DeleteTree => {
             out.extend_from_slice(b"\"Key\":");
@@ -76,6 +81,7 @@ pub(crate) fn change(
             json::number(out, change.at.index.0);
         }
     }
+    let out = &mut text.tail;
     out.extend_from_slice(b",\"Op\":\"");
     out.extend_from_slice(change.op.name().as_bytes());
     out.push(b'"');
@@ -181,6 +187,12 @@ mod tests {
         String::from_utf8(out).unwrap()
     }
 
+    fn with_row(write: impl FnOnce(&mut RowText)) -> String {
+        let mut text = RowText::default();
+        write(&mut text);
+        String::from_utf8(text.whole().into()).unwrap()
+    }
+
     fn change_of(op: ChangeOp) -> KvChange {
         KvChange {
             op,
@@ -202,20 +214,20 @@ mod tests {
     #[test]
     fn events_are_written_as_documented() {
         assert_eq!(
-            written(|out| change(out, &change_of(ChangeOp::Lock), false, once(PLACE))),
+            with_row(|out| change(out, &change_of(ChangeOp::Lock), false, once(PLACE))),
             "event: change\n\
              data: {\"LockIndex\":1,\"Key\":\"a/\\n\\ufffd\",\"Flags\":42,\"Value\":\"bGluZQppZDogMQ==\",\
              \"Session\":\"adf4\",\"CreateIndex\":11,\"ModifyIndex\":57,\"Op\":\"lock\"}\n\
              id: 00c0ffee00000001-57.2\n\n"
         );
         assert_eq!(
-            written(|out| change(out, &change_of(ChangeOp::DeleteTree), false, once(PLACE))),
+            with_row(|out| change(out, &change_of(ChangeOp::DeleteTree), false, once(PLACE))),
             "event: change\n\
              data: {\"Key\":\"a/\\n\\ufffd\",\"ModifyIndex\":57,\"Op\":\"delete-tree\"}\n\
              id: 00c0ffee00000001-57.2\n\n"
         );
         assert!(
-            written(|out| row(out, &change_of(ChangeOp::Set).row.borrow()))
+            with_row(|out| row(out, &vec![change_of(ChangeOp::Set).row], 0))
                 .ends_with("\"ModifyIndex\":57,\"Op\":\"set\"}\n\n"),
             "without an id"
         );
@@ -228,7 +240,7 @@ mod tests {
             ..change_of(ChangeOp::Delete)
         };
         assert!(
-            written(|out| change(out, &expiry, true, once(behind))).ends_with(
+            with_row(|out| change(out, &expiry, true, once(behind))).ends_with(
                 "\"Op\":\"delete\",\"Expired\":true,\"Last\":true}\nid: 00c0ffee00000001-57\n\n"
             )
         );

@@ -29,6 +29,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_budget::{Budget, Kind};
 use curia_io::{Interest, Readiness, event::Event};
 pub use line::{Form, line, parse_level};
 use log::{Level, LevelFilter, Record};
@@ -40,6 +41,9 @@ pub const LINES_MAX: usize = 512;
 
 /// Bytes of such lines at most.
 pub const BYTES_MAX: usize = 256 * 1024;
+
+/// Bytes that a monitor takes at a time. The lines are shared, but what it takes is a copy.
+const TAKEN_BYTES_MAX: usize = 8 * 1024;
 
 /// The registry of log monitors.
 struct Hub {
@@ -101,7 +105,11 @@ pub fn publish(record: &Record<'_>, now: SystemTime) {
             Form::Text => &mut text,
             Form::Json => &mut json,
         };
-        let made = made.get_or_insert_with(|| Bytes::from(line(room.form, record, now)));
+        let made = made.get_or_insert_with(|| {
+            let line = Bytes::from(line(room.form, record, now));
+            let charge = Budget::process().charge(Kind::Responses, line.len());
+            charge.attach(line)
+        });
         room.push(made.clone());
     }
 }
@@ -134,6 +142,26 @@ impl Waiting {
         self.lines.push(line);
         self.lines.len() == 1
     }
+
+    /// Takes the first lines, up to [`TAKEN_BYTES_MAX`] unless one is longer. The gap follows the last line.
+    fn take(&mut self) -> Self {
+        let mut bytes = 0;
+        let fitting = self.lines.iter().take_while(|line| {
+            let fits = bytes == 0 || bytes + line.len() <= TAKEN_BYTES_MAX;
+            bytes += usize::from(fits) * line.len();
+            fits
+        });
+        let count = fitting.count();
+        if count == self.lines.len() {
+            return mem::take(self);
+        }
+        self.bytes -= bytes;
+        Self {
+            lines: self.lines.drain(..count).collect(),
+            bytes,
+            dropped: 0,
+        }
+    }
 }
 
 impl Room {
@@ -145,7 +173,8 @@ impl Room {
     }
 
     fn take(&self) -> Waiting {
-        mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.take()
     }
 }
 
@@ -177,7 +206,7 @@ impl Monitor {
         })
     }
 
-    /// Waits for lines, and returns all that are buffered.
+    /// Waits for lines, and returns the first that are buffered.
     pub async fn next(&mut self) -> Bytes {
         loop {
             let taken = self.take();
@@ -191,7 +220,7 @@ impl Monitor {
         }
     }
 
-    /// Takes the buffered lines, followed by the number of dropped ones.
+    /// Takes the first buffered lines. The number of dropped ones follows the last.
     pub fn take(&self) -> Bytes {
         let Some(room) = &self.room else {
             return Bytes::new();
@@ -265,6 +294,19 @@ mod tests {
         let mut waiting = Waiting::default();
         assert!(waiting.push(vec![b'a'; BYTES_MAX + 1].into()));
         assert_eq!((waiting.lines.len(), waiting.dropped), (0, 1));
+    }
+
+    #[test]
+    fn lines_are_taken_in_short_runs_and_the_gap_comes_last() {
+        let mut waiting = Waiting::default();
+        for bytes in [TAKEN_BYTES_MAX + 1, TAKEN_BYTES_MAX - 1, 1, 1, BYTES_MAX] {
+            waiting.push(vec![b'a'; bytes].into());
+        }
+        let runs = [(); 4].map(|()| waiting.take());
+        assert_eq!(
+            runs.map(|run| (run.lines.len(), run.dropped)),
+            [(1, 0), (2, 0), (1, 1), (0, 0)]
+        );
     }
 
     #[test]

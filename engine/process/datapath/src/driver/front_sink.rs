@@ -1,15 +1,14 @@
 //! Sends the pieces of a long answer to the executor that serves its client, within the memory budget.
 
-use std::{mem, rc::Rc, time::Duration};
+use std::{mem, rc::Rc, sync::Arc, time::Duration};
 
-use curia_budget::{Budget, ClientId, HELD_BYTES_MIN, Kind};
+use curia_budget::{Budget, Charge, ClientId, HELD_BYTES_MIN, Kind};
 use curia_gateway::{
     flow_control::{Piece, SharedRows, Window},
     timed_rows::TimedRows,
 };
-use curia_runtime::{reactor::let_others_run, sync::Semaphore, timer::sleep};
+use curia_runtime::{reactor::let_others_run, sync::Semaphore, timer::sleep, unsent::Registry};
 use curia_shard::crossing::CallId;
-use curia_state::KvRow;
 use wire::{Reply, ReplyBody};
 
 use crate::{
@@ -69,11 +68,8 @@ impl ReplySink for FrontSink {
                 return self.reply(reply).await;
             }
         };
-        let bytes = rows.rows.iter().map(KvRow::bytes).sum::<usize>()
-            + size_of_val(&*rows.rows)
-            + size_of_val(&*rows.ttls_ms);
-        let charge = Budget::process().charge(Kind::Forwarded, bytes);
-        let shared = Some(Box::new(SharedRows { rows, charge }));
+        let charges = charge_rows(&rows);
+        let shared = Some(Box::new(SharedRows { rows, charges }));
         self.send(Piece { reply, shared }).await
     }
 }
@@ -91,6 +87,29 @@ impl FrontSink {
         }
         true
     }
+}
+
+/// Counts rows of this executor's state. A long one counts once, however many readers hold it.
+fn charge_rows(rows: &TimedRows) -> Vec<Arc<Charge>> {
+    thread_local! {
+        static LONG_ROWS: Registry<*const u8, Charge> = Registry::default();
+    }
+    let charge = |bytes| Budget::process().charge(Kind::Forwarded, bytes);
+    let mut charges = Vec::new();
+    let mut own_bytes = size_of_val(&*rows.rows) + size_of_val(&*rows.ttls_ms);
+    for row in &rows.rows {
+        if row.bytes() < HELD_BYTES_MIN {
+            own_bytes += row.bytes();
+            continue;
+        }
+        let address = row.key().as_ptr();
+        charges.push(LONG_ROWS.with(|long_rows| {
+            let known = long_rows.get(&address);
+            known.unwrap_or_else(|| long_rows.insert(address, charge(row.bytes())))
+        }));
+    }
+    charges.push(Arc::new(charge(own_bytes)));
+    charges
 }
 
 /// Counts a piece until its reader has dropped its last part.

@@ -18,7 +18,10 @@ use curia_runtime::{
     shares::{self, Limit},
     timer::sleep,
 };
-use wire::{Failure, FailureKind, Index, Reply as WireReply, ReplyBody, limits};
+use curia_state::KvRow;
+use wire::{
+    Failure, FailureKind, Index, KvChange, KvChanges, Reply as WireReply, ReplyBody, limits,
+};
 
 use super::rows::{Batch, PIECE_BYTES, Rows};
 
@@ -27,6 +30,8 @@ const WANTED_POLL: Duration = Duration::from_millis(100);
 
 /// With less room in the budget, a result that is rendered as it is sent has short pieces; bytes.
 const LONG_PIECE_ROOM_BYTES: isize = 32 << 20;
+/// Changes up to this size take no more than their query did while it waited, bytes.
+const UNCOUNTED_CHANGES_BYTES_MAX: usize = 1024;
 /// Why a result is dropped for an [overloaded](ReplySink::is_overloaded) requester.
 const UNREAD: &str =
     "this connection has too many unread replies; read them, or ask for less at a time";
@@ -266,14 +271,25 @@ fn txn_bytes(result: &TxnAnswer) -> usize {
     result.bytes() + errors.sum::<usize>()
 }
 
-/// Whether a result may hold memory of its own, and does not only refer to this executor's state.
+/// Whether a result may hold memory of its own, and does not only refer to this server's state.
 fn is_copy(body: &AnswerBody<Rows>) -> bool {
     match body {
-        AnswerBody::Rows(rows) => matches!(rows, Rows::Remote { .. } | Rows::Merged(_)),
+        AnswerBody::Rows(Rows::Remote { first, .. }) => !matches!(first, Some(Batch::Shared(_))),
+        AnswerBody::Rows(rows) => matches!(rows, Rows::Merged(_)),
+        AnswerBody::Changes(changes) => copied_bytes(changes) > UNCOUNTED_CHANGES_BYTES_MAX,
         AnswerBody::Txn(result) => result.is_copy(),
         AnswerBody::Count(_) | AnswerBody::Status(_) => false,
-        AnswerBody::Keys(_) | AnswerBody::Document(_) | AnswerBody::Changes(_) => true,
+        AnswerBody::Keys(_) | AnswerBody::Document(_) => true,
     }
+}
+
+/// The bytes of changes, without the values that they share with the state.
+fn copied_bytes(changes: &KvChanges) -> usize {
+    let copied = |change: &KvChange| match change.row.value.len() {
+        ..KvRow::SHARED_VALUE_BYTES_MIN => change.row.borrow().wire_bytes(),
+        shared => change.row.borrow().wire_bytes() - shared,
+    };
+    changes.changes.iter().map(copied).sum()
 }
 
 /// [`JsonStream::piece`]. Many answers are rendered at a time, so only while the budget has room is a piece gathered

@@ -184,6 +184,15 @@ impl RowBatch for Batch {
             Self::Remote(rows) => rows[at].ttl_ms,
         }
     }
+
+    fn to_row(&self, at: usize) -> WireRow {
+        match self {
+            Self::Local(rows) => rows[at].to_wire(),
+            Self::Timed(timed) => timed.to_row(at),
+            Self::Shared(shared) => shared.rows.to_row(at),
+            Self::Remote(rows) => rows[at].clone(),
+        }
+    }
 }
 
 /// Rows evaluated at a time: bounds a slice's time well under half a millisecond.

@@ -8,6 +8,7 @@
 //!
 //! Invariant: a write that has left gets its server's reply or `OutcomeUnknown`, and is sent again only after `Busy`.
 
+mod long_reply;
 mod retry;
 
 use std::{
@@ -19,7 +20,7 @@ use std::{
 
 use ahash::AHashMap;
 use bytes::Bytes;
-use curia_budget::{Budget, Kind};
+use curia_budget::{Budget, HELD_BYTES_MIN, Kind};
 use curia_gateway::ClusterView;
 use curia_http::{NativeAdmitted, NativeCaller, NativeContent, NativePermit, NativeRequest};
 use curia_link::{InFlight, Link, LinkBody, LinkRequest, Links, LocalFuture};
@@ -32,7 +33,7 @@ use curia_runtime::{
     timer::{self, sleep},
     write_buffer::WriteBuffer,
 };
-use futures_lite::{AsyncRead, FutureExt, StreamExt};
+use futures_lite::{AsyncRead, AsyncReadExt, FutureExt, StreamExt};
 use wire::{
     Failure, FailureKind, Frame, FrameDecoder, FrameKind, Hello, Index, Reply, ReplyBody,
     RequestId, ShardId, Token,
@@ -268,7 +269,7 @@ impl Carrier {
                 continue;
             }
             if let Err(why) = self.pass(&mut frame, token).await {
-                self.room_for(0).await;
+                self.room_for(0, 0).await;
                 refuse(&self.to_client, &frame, why);
                 self.to_client.flush_soon();
             }
@@ -429,7 +430,7 @@ impl Carrier {
         mut replies: LinkBody,
         mut decoder: FrameDecoder,
     ) -> Result<(), End> {
-        while let Some(frame) = next(&mut replies, &mut decoder).await? {
+        while let Some(frame) = self.next_reply(&mut replies, &mut decoder).await? {
             self.silent_since.set(Instant::now());
             let reply = Reply::decode(&frame.payload)?;
             if !retry::refusal_in(&reply).is_some_and(|why| self.retry(frame.request, why)) {
@@ -437,6 +438,28 @@ impl Carrier {
             }
         }
         Ok(())
+    }
+
+    /// The server's next frame. A long one stays on the link until the client has room for it.
+    async fn next_reply(
+        &self,
+        replies: &mut LinkBody,
+        decoder: &mut FrameDecoder,
+    ) -> Result<Option<Frame>, End> {
+        loop {
+            if let Some(frame) = decoder.next_frame()? {
+                return Ok(Some(frame));
+            }
+            if let Some((start, length)) = decoder.take_unfinished(HELD_BYTES_MIN) {
+                self.room_for(length, 0).await;
+                decoder.finish(Box::pin(long_reply::receive(replies, start, length)).await?);
+                continue;
+            }
+            match replies.read(decoder.space()).await? {
+                0 => return Ok(None),
+                read => decoder.received(read),
+            }
+        }
     }
 
     /// Sends the client a frame, whose payload is `reply`.
@@ -449,7 +472,8 @@ impl Carrier {
             )
             .await;
         }
-        self.room_for(frame.payload.len()).await;
+        self.room_for(frame.payload.len(), frame.payload.len())
+            .await;
         let audited = match reply.more {
             true => (self.flights.borrow_mut().get_mut(&frame.request)).map(|flight| {
                 flight.payload = None;
@@ -467,12 +491,12 @@ impl Carrier {
         self.to_client.flush_soon();
     }
 
-    /// Waits until the client can be sent `bytes`, and disconnects one that does not read.
-    async fn room_for(&self, bytes: usize) {
+    /// Waits until the client can be sent `bytes`, and disconnects one that does not read. `held_bytes` wait in memory.
+    async fn room_for(&self, bytes: usize, held_bytes: usize) {
         if self.to_client.has_room(bytes) {
             return;
         }
-        let _held = Budget::process().charge(Kind::Responses, bytes);
+        let _held = Budget::process().charge(Kind::Responses, held_bytes);
         let room = timer::timeout(
             self.caller.limits().write_timeout,
             self.to_client.room(bytes),

@@ -129,6 +129,7 @@ impl MemoryLimit {
         // A server's budget shrinks once its shards are known.
         if bytes > 0 {
             Budget::process().set_bytes(budget_bytes(bytes, 0, executors_bytes) as usize);
+            curia_link::fit_response_window(bytes);
         }
         if config.is_client && configured.is_none() {
             let budget = Budget::process();

@@ -113,25 +113,28 @@ impl Kept {
 
     /// The change as sent to a watcher of `prefix`; it reveals nothing about rows outside the prefix.
     fn to_wire(&self, prefix: &[u8]) -> KvChange {
-        let gone = |key| KvRowRef {
-            key,
-            value: b"",
-            flags: 0,
-            create_index: Index(0),
-            modify_index: self.at.index,
-            lock_index: 0,
-            session: b"",
+        let gone = |key| {
+            let row = KvRowRef {
+                key,
+                value: b"",
+                flags: 0,
+                create_index: Index(0),
+                modify_index: self.at.index,
+                lock_index: 0,
+                session: b"",
+            };
+            row.to_row()
         };
         let row = match &self.what {
             What::Row(row) if self.op == ChangeOp::Delete => gone(row.key()),
-            What::Row(row) => row.as_ref(),
+            What::Row(row) => row.to_wire(),
             What::Prefix(tree) if tree.len() < prefix.len() => gone(prefix),
             What::Prefix(tree) => gone(tree),
         };
         KvChange {
             op: self.op,
             at: self.at,
-            row: row.to_row(),
+            row,
             expired: self.expired,
         }
     }

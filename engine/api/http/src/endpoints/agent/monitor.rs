@@ -21,7 +21,6 @@ use crate::{
 struct Lines<G> {
     monitor: Monitor,
     lifeline: Lifeline<G>,
-    over: bool,
 }
 
 pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
@@ -41,17 +40,12 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     let lines = Lines {
         monitor,
         lifeline: call.lifeline(),
-        over: false,
     };
     let body = stream::unfold(lines, |mut lines| async {
-        if lines.over {
-            return None;
-        }
         let piece = match lines.lifeline.until(lines.monitor.next()).await {
             Some(piece) => piece,
             None if lines.lifeline.stopping.has_begun() => {
-                lines.over = true;
-                lines.monitor.take()
+                Some(lines.monitor.take()).filter(|rest| !rest.is_empty())?
             }
             None => return None,
         };

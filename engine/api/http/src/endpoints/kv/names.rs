@@ -18,8 +18,8 @@ use crate::{
     request::params::Params,
     response::{
         json::{self, Style},
-        json_body::JsonBody,
-        reply::{Content, Reply, WHOLE_BYTES_MAX},
+        json_body::{JsonBody, may_gather},
+        reply::{Content, Reply},
     },
 };
 
@@ -77,8 +77,9 @@ pub(super) async fn answer<G: Gateway>(
         has_hidden: false,
     };
     let reports_filtered = hides_from.is_some_and(Principal::reports_filtering);
+    let mut charge = None;
     while names.write_slice().await? {
-        if names.out.len() > WHOLE_BYTES_MAX && !page.is_bounded() {
+        if !may_gather(&names.out, &mut charge) && !page.is_bounded() {
             // The rest is not known yet, so the header says in advance that names may be left out.
             return Ok(Reply::json(Content::Text(names.into_body())).filtered(reports_filtered));
         }

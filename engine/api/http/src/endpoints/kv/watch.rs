@@ -2,7 +2,8 @@
 //!
 //! A watch repeatedly queries this server's own state for the changes after a cursor. A cursor older than the retained
 //! history gets a reset, and nothing is buffered for a client that does not read. A slow client therefore costs one
-//! result of bounded size for each shard, and never delays a write.
+//! result of bounded size for each shard, and never delays a write. Long values are shared with the state, and their
+//! text with the other watches.
 //!
 //! ```text
 //! starting point                          freshness of the start
@@ -45,6 +46,7 @@ use crate::{
     request::params::{Freshness, Params},
     response::{
         reply::{Meta, Reply},
+        row_text::RowText,
         rows::Incomplete,
         sse,
         sse::EventsBody,
@@ -153,7 +155,7 @@ pub(crate) async fn watch<G: Gateway>(
         parts: Parts::new(context.limits().watch_progress),
         batch: None,
         rows: None,
-        first: Vec::new(),
+        unsent: RowText::default(),
         over: false,
         broken: None,
     };
@@ -192,8 +194,8 @@ struct Feed<G: Gateway> {
     /// Initial rows of the current part that are not sent yet: the current batch, and the remaining stream.
     batch: Option<(Batch<G>, usize)>,
     rows: Option<G::Rows>,
-    /// The events that are sent with the headers.
-    first: Vec<u8>,
+    /// The events that are sent with the headers, and later what a piece has left of others.
+    unsent: RowText,
     /// The watch has ended.
     over: bool,
     /// Why the stream breaks off after the events that were returned last.
@@ -233,7 +235,7 @@ impl<G: Gateway> Feed<G> {
         let cursors = match &begin {
             Begin::Rows => return self.start().await.map(Some),
             Begin::Index(_) if self.source.spans => {
-                sse::reset(&mut self.first, SEVERAL_INDEXES);
+                sse::reset(&mut self.unsent.tail, SEVERAL_INDEXES);
                 return self.start().await.map(Some);
             }
             Begin::Index(index) => vec![Cursor::behind(*index)],
@@ -253,9 +255,9 @@ impl<G: Gateway> Feed<G> {
         let reader = self.parts.reader();
         let update = self.source.ask(&reader, ReadMode::Stale, 0).await?;
         let index = update.changes.next.index;
-        let mut first = Vec::new();
+        let mut first = RowText::default();
         self.write_changes(&mut first, update);
-        self.first = first;
+        self.unsent = first;
         // The index of a rarely changed prefix may be older than the history, and another listing would return the
         // same index.
         if self.over && matches!(begin, Begin::Index(_)) {
@@ -267,17 +269,17 @@ impl<G: Gateway> Feed<G> {
 
     /// Makes a reset the only event.
     fn refuse(&mut self, reason: &str) -> Option<Index> {
-        sse::reset(&mut self.first, reason);
+        sse::reset(&mut self.unsent.tail, reason);
         self.over = true;
         None
     }
 
-    /// Starts with the current rows, after the events in `first`. Returns the index of the first part's.
+    /// Starts with the current rows, after the unsent events. Returns the index of the first part's.
     async fn start(&mut self) -> Result<Index, Failure> {
         let index = self.list(ShardId(0)).await?;
-        let mut first = std::mem::take(&mut self.first);
+        let mut first = std::mem::take(&mut self.unsent);
         self.write_rows(&mut first).await?;
-        self.first = first;
+        self.unsent = first;
         Ok(index)
     }
 
@@ -293,7 +295,7 @@ impl<G: Gateway> Feed<G> {
     /// Only this method and [`Self::write_rows`] send data to the client. Both authorize each key with the current
     /// permissions, and the cursor skips hidden ones. A recursive delete is sent if any key under its prefix is
     /// readable.
-    fn write_changes(&mut self, out: &mut Vec<u8>, mut update: Update) {
+    fn write_changes(&mut self, out: &mut RowText, mut update: Update) {
         let changes = &mut update.changes.changes;
         changes.retain(|change| {
             self.source.concerns(&change.row.key) && auth::may_read_change(&self.principal, change)
@@ -305,7 +307,7 @@ impl<G: Gateway> Feed<G> {
         } else {
             return self.parts.write(out, update);
         };
-        sse::reset(out, reason);
+        sse::reset(&mut out.tail, reason);
         self.over = true;
     }
 
@@ -320,7 +322,7 @@ impl<G: Gateway> Feed<G> {
     }
 
     /// Resolves the token again. If it is refused, or may read other keys than before, writes a reset and ends the watch.
-    async fn is_still_allowed(&mut self, out: &mut Vec<u8>) -> Result<bool, Failure> {
+    async fn is_still_allowed(&mut self, out: &mut RowText) -> Result<bool, Failure> {
         let principal = self.rights.now().await;
         let Source { prefix, exact, .. } = &self.source;
         let principal = principal.and_then(|principal| match self.acl_resolver.enabled() {
@@ -342,20 +344,20 @@ impl<G: Gateway> Feed<G> {
             Err(failure) if failure.kind == FailureKind::NoLeader => return Err(failure),
             Err(refusal) => refusal.message,
         };
-        sse::reset(out, &reason);
+        sse::reset(&mut out.tail, &reason);
         self.over = true;
         Ok(false)
     }
 
     /// Writes initial rows, shard by shard, until a piece is full or all are written.
-    async fn write_rows(&mut self, out: &mut Vec<u8>) -> Result<(), Failure> {
+    async fn write_rows(&mut self, out: &mut RowText) -> Result<(), Failure> {
         while out.len() < ANSWER_PIECE_BYTES {
             if let Some((batch, at)) = self.batch.as_mut().filter(|(batch, at)| *at < batch.len()) {
                 let row = batch.row(*at);
                 if self.source.concerns(row.key)
                     && self.principal.may(Resource::Key, row.key, Access::Read)
                 {
-                    sse::row(out, &row);
+                    sse::row(out, batch, *at);
                 }
                 *at += 1;
                 continue;
@@ -371,16 +373,20 @@ impl<G: Gateway> Feed<G> {
             } else {
                 self.rows = None;
                 let index = self.parts.places().map(WatchPlace::index).max();
-                sse::synced(out, index.unwrap_or_default(), self.parts.places());
+                sse::synced(
+                    &mut out.tail,
+                    index.unwrap_or_default(),
+                    self.parts.places(),
+                );
             }
         }
         Ok(())
     }
 
     /// The next events; none when the watch is over.
-    async fn piece(&mut self) -> Result<Option<Vec<u8>>, Failure> {
-        let mut out = std::mem::take(&mut self.first);
-        if !out.is_empty() {
+    async fn events(&mut self) -> Result<Option<RowText>, Failure> {
+        let mut out = std::mem::take(&mut self.unsent);
+        if out.len() > 0 {
             return Ok(Some(out));
         }
         if self.over {
@@ -393,7 +399,7 @@ impl<G: Gateway> Feed<G> {
             }
             return Ok(Some(out));
         }
-        while out.is_empty() {
+        while out.len() == 0 {
             let source = &self.source;
             let asked = async { self.parts.follow(source).await.map(Some) };
             let changed = async {
@@ -427,8 +433,11 @@ impl<G: Gateway> Feed<G> {
             connection.ended().await;
             Ok(None)
         };
-        let failure = match self.piece().or(gone).await {
-            Ok(Some(piece)) => return Some((Ok(piece.into()), self)),
+        let failure = match self.events().or(gone).await {
+            Ok(Some(events)) => {
+                self.unsent = events;
+                return Some((Ok(self.unsent.take_piece()), self));
+            }
             Ok(None) => return None,
             Err(failure) => failure,
         };

@@ -86,7 +86,7 @@ impl Carrier {
                 Attempt::Lost => break unanswered(&link, request.kind == FrameKind::Propose),
             }
         };
-        self.room_for(0).await;
+        self.room_for(0, 0).await;
         if let Some(flight) = self.end(request.request) {
             self.fail(request.request, flight, why);
             self.to_client.flush_soon();

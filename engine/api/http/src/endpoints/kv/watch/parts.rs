@@ -17,7 +17,7 @@ use curia_link::LocalFuture;
 use wire::{Cursor, Failure, Index, KvChange, ShardId, WatchPlace};
 
 use super::source::{Reader, Source, Update};
-use crate::response::sse;
+use crate::response::{row_text::RowText, sse};
 
 /// A watch in one shard.
 struct Part {
@@ -162,7 +162,7 @@ impl Parts {
     /// Writes the events of an update of the current part, which has only the changes that the client may see.
     ///
     /// A hidden change ends a query early. A progress event at that moment would reveal it, so they come by the clock.
-    pub fn write(&mut self, out: &mut Vec<u8>, update: Update) {
+    pub fn write(&mut self, out: &mut RowText, update: Update) {
         let at = self.current;
         let next = update.changes.next;
         let length = out.len();
@@ -191,7 +191,7 @@ impl Parts {
             if !part.is_caught_up || !part.patience_left(self.patience).is_zero() {
                 return;
             }
-            self.write_progress(out, update.known_leader, update.last_contact_ms);
+            self.write_progress(&mut out.tail, update.known_leader, update.last_contact_ms);
         }
         self.parts[at].told_at = Some(Instant::now());
     }
