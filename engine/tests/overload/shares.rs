@@ -280,16 +280,24 @@ fn stalled_readers_behind_a_link_give_way() {
     let server = &group[0];
     let mut agent = agent_of(&group, &[]);
     for number in 0..40 {
-        server.put_true(&format!("/v1/kv/data/{number}"), vec![0; 40_000]);
+        let mut value = vec![0; 40_000];
+        fastrand::Rng::with_seed(number).fill(&mut value);
+        server.put_true(&format!("/v1/kv/data/{number}"), value);
     }
-    let _stalled = crowd(&agent, 60, |_| "GET /v1/kv/data/?recurse".into());
+    // Equal responses would share their memory, so each begins at another short row.
+    for number in 0..60 {
+        server.put_true(&format!("/v1/kv/data/-{number:02}"), "");
+    }
+    let _stalled = crowd(&agent, 60, |number| {
+        format!("GET /v1/kv/data/?recurse&start-after=data/-{number:02}")
+    });
     server.wait_for_log(&format!(
         "limit=\"memory for responses\" address={} ",
         agent.ip
     ));
     // So that its own timeout cannot free the server.
     agent.pause();
-    assert_eq!(server.get_ok("/v1/kv/data/?recurse").rows().len(), 40);
+    assert_eq!(server.get_ok("/v1/kv/data/?recurse").rows().len(), 100);
     let share = server.metric("curia.memory.budget_bytes") / 4.0;
     wait_for("room for responses", || {
         let used = server.metric("curia.memory.budget.responses_bytes");

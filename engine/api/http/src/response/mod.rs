@@ -16,10 +16,13 @@
 //! | such a list through a follower or another executor, with an ACL filter, or over the native protocol | 1 MiB |
 //! | a cached list | its version of the shared rows; if it is filtered or reordered, also 1 MiB and 16 bytes per row |
 //! | any other JSON result | the whole result |
-//! | a watch | 32 KiB of watch events, ending with a whole row |
+//! | a watch | 32 KiB of watch events; the text of a long value is shared |
 //!
-//! Through a client agent or another datacenter, each end of the link holds 256 KiB more. Equal blocking queries there
+//! Through a client agent or another datacenter, each end of the link holds up to 256 KiB more. Equal blocking queries there
 //! share one result of up to 4 MiB, and a client agent reads up to 4 MiB of a `?cached` result ahead of its client.
+//!
+//! Once responses crowd the memory budget, nothing is gathered beyond a piece unless it is a page, and
+//! [equal pieces are kept once](curia_runtime::unsent).
 
 pub(crate) mod date;
 pub(crate) mod gzip;
