@@ -24,6 +24,7 @@ pub use crate::raw_stream::Outgoing;
 use crate::{
     raw_stream::{NoWait, Polled, RawStream},
     security::Admitted,
+    unsent,
 };
 
 /// Bytes that the kernel may hold without sending them, on a connection that [limits](Stream::limit_unsent) them.
@@ -38,6 +39,8 @@ pub struct Stream {
     tls: Option<SharedSession>,
     /// Plaintext bytes that a pending write has encrypted.
     encrypted: usize,
+    /// Counts their ciphertext, if it is long.
+    ciphertext: Option<Box<curia_budget::Charge>>,
     admitted: Option<Arc<Admitted>>,
 }
 
@@ -69,6 +72,7 @@ impl Detached {
             raw: RawStream::new(self.socket)?,
             tls: self.tls.map(|session| Rc::new(RefCell::new(session))),
             encrypted: 0,
+            ciphertext: None,
             admitted: self.admitted,
         })
     }
@@ -228,12 +232,15 @@ impl Stream {
         };
         let mut session = session.borrow_mut();
         if self.encrypted == 0 {
-            self.encrypted = session.encrypt(bufs)?;
+            self.encrypted = unsent::encrypt(&mut session, bufs)?;
         } else if self.encrypted > bufs.iter().map(|buf| buf.len()).sum() {
             let error = io::Error::other("an earlier write was abandoned");
             return Poll::Ready(Err(error));
         }
-        ready!(poll_flush(&mut session, &mut self.raw, cx))?;
+        let flushed = poll_flush(&mut session, &mut self.raw, cx);
+        self.ciphertext =
+            unsent::charge_ciphertext(usize::from(flushed.is_pending()) * self.encrypted);
+        ready!(flushed)?;
         Poll::Ready(Ok(std::mem::take(&mut self.encrypted)))
     }
 

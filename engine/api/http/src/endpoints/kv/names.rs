@@ -18,8 +18,8 @@ use crate::{
     request::params::Params,
     response::{
         json::{self, Style},
-        json_body::JsonBody,
-        reply::{Content, Reply, WHOLE_BYTES_MAX},
+        json_body::{JsonBody, may_gather},
+        reply::{Content, Reply},
     },
 };
 
@@ -74,8 +74,9 @@ pub(super) async fn answer<G: Gateway>(
         last: Bytes::new(),
         has_next_page: false,
     };
+    let mut charge = None;
     while names.write_slice().await? {
-        if names.out.len() > WHOLE_BYTES_MAX && !page.is_bounded() {
+        if !may_gather(&names.out, &mut charge) && !page.is_bounded() {
             return Ok(Reply::json(Content::Text(names.into_body())));
         }
     }
