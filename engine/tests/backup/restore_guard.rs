@@ -16,6 +16,12 @@ use crate::{
     },
 };
 
+const PUBLIC_KEY: &str = "-----BEGIN PUBLIC KEY-----
+MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEq/xoNSBD7G6zj1wXH+xZmFUMGG/q
+tI3caSVgCzhJKXKsevDYKwRH0v+2yH+Z6QcUxdb+O8bx/VYVCaYfWoze2w==
+-----END PUBLIC KEY-----
+";
+
 /// The text of the refusal of a restore.
 #[track_caller]
 fn refusal(server: &Server, path: &str, archive: &[u8]) -> String {
@@ -169,7 +175,7 @@ fn another_clusters_archive_replaces_only_what_a_new_cluster_has() {
     let identity = |node| json!({"NodeIdentities": [{"NodeName": node, "Datacenter": "dc1"}]});
     let entry =
         |name, protocol| json!({"Kind": "service-defaults", "Name": name, "Protocol": protocol});
-    let jwks = json!({"JWKSURL": "http://127.0.0.1:1/", "BoundAudiences": ["a"]});
+    let login = json!({"JWTValidationPubKeys": [PUBLIC_KEY], "JWTSupportedAlgs": ["ES256"]});
     for (path, object, kind) in [
         (
             "catalog/register",
@@ -179,7 +185,7 @@ fn another_clusters_archive_replaces_only_what_a_new_cluster_has() {
         ("session/create", json!({"NodeChecks": []}), "sessions"),
         (
             "query",
-            json!({"Service": {"Service": "db"}}),
+            json!({"Name": "q", "Service": {"Service": "db"}}),
             "prepared queries",
         ),
         ("config", entry("db", "tcp"), "config entries"),
@@ -190,7 +196,7 @@ fn another_clusters_archive_replaces_only_what_a_new_cluster_has() {
         ("acl/role", json!({"Name": "r"}), "ACL roles"),
         (
             "acl/auth-method",
-            json!({"Name": "m", "Type": "jwt", "Config": jwks}),
+            json!({"Name": "m", "Type": "jwt", "Config": login}),
             "auth methods",
         ),
     ] {
