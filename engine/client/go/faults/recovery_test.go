@@ -2,11 +2,12 @@ package faults
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -73,17 +74,20 @@ func TestClientStaysWithTheMajorityUntilItIsGone(t *testing.T) {
 	awaitStatus(ctx, t, cluster[1], func(resp *http.Response) bool { return resp.ContentLength <= int64(len("\"\"\n")) })
 	clients = append(clients, dial(t, curia.Config{}, cluster...))
 	// After 10 s the clients' own wait ends, and that server refuses them.
-	t.Run("without a leader", func(t *testing.T) {
-		for i, client := range clients {
-			t.Run(fmt.Sprint(i), func(t *testing.T) {
-				t.Parallel()
-				for began := time.Now(); time.Since(began) < 15*time.Second; {
-					_, err := client.Get(ctx, "side")
-					wantError(t, err, curia.ErrUnavailable)
+	var wg sync.WaitGroup
+	for i, client := range clients {
+		wg.Add(1)
+		go func() {
+			defer wg.Done()
+			for began := time.Now(); time.Since(began) < 15*time.Second; {
+				if entry, err := client.Get(ctx, "side"); !errors.Is(err, curia.ErrUnavailable) {
+					t.Errorf("client %d: got %q, %v, want %v", i, entry.Value, err, curia.ErrUnavailable)
+					return
 				}
-			})
-		}
-	})
+			}
+		}()
+	}
+	wg.Wait()
 
 	cluster[1].Stop(os.Kill)
 	for _, client := range clients {
