@@ -37,6 +37,7 @@ info:
     | unknown query parameter | Ignored, except in a `POST` to a key. |
     | misspelling of a parameter that decides what a write changes (`recurce`, `Cas`, `aquire`, `ends`) | 400, with the likely name. |
     | parameter of a listing or of a `POST` to a key (`end`, `max`, `ttl`) in another write | 400. |
+    | `dry-run` in any write; `after`, `before` or `prefix` in the deletion of a prefix | 400. |
     | field that its verb does not use, in a transaction | 409, except that Consul's verbs ignore `Value`, `Flags`, `Index` and `Session`, as in Consul. |
     | `ns`, `partition`, as parameter, header or field | `default` and `*` are accepted. Other values are rejected, so that tenants never share data by accident. |
     | `peer` in the catalog | Empty result. |
@@ -384,7 +385,7 @@ paths:
           in: query
           schema: {type: string}
           description: >-
-            Write the value, and delete the key after this duration, from `1s` to `8760h`. Also with `append`, and with
+            Write the value, and delete the key after this duration, from `1s` to `365d`. Also with `append`, and with
             `add`, where 0 removes the TTL.
         - {name: keep-ttl, in: query, schema: {type: boolean}, description: 'Write the value, and keep the TTL.'}
         - name: expire
@@ -3505,7 +3506,7 @@ components:
         Flags: {type: integer, format: uint64}
         Index: {$ref: '#/components/schemas/Index'}
         Session: {type: string}
-        TTL: {type: string, description: 'A duration from `1s` to `8760h`; `keep`; or `0` with `expire` and `add`.'}
+        TTL: {type: string, description: 'A duration from `1s` to `365d`; `keep`; or `0` with `expire` and `add`.'}
         Delta: {type: integer, format: int64}
         Min: {type: integer, format: int64}
         Max: {type: integer, format: int64}

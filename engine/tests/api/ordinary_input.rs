@@ -40,6 +40,10 @@ fn a_client_agent_refuses_a_write_that_would_ignore_a_parameter() {
         let answer = agent.delete_any(&format!("/v1/kv/p/?recurse&{query}"));
         assert_refused(&answer, 400, "for reading only");
     }
+    for name in ["before", "dry-run"] {
+        let answer = agent.delete_any(&format!("/v1/kv/p/?recurse&{name}=1"));
+        assert_refused(&answer, 400, name);
+    }
     let answer = agent.post_any("/v1/kv/p/a?expire=0.1ns", "");
     assert_refused(&answer, 400, "\"0.1ns\"");
     let answer = agent.put_any("/v1/session/create?ttl=30s", "");

@@ -119,6 +119,7 @@ impl<'q> Params<'q> {
         (params.dc).take_if(|dc| dc.is_empty() || datacenter.is_none_or(|own| own == dc));
         if parts.method != Method::GET && params.dc.is_none() && params.has_others() {
             params.refuse_misspellings(decisive)?;
+            params.refuse_dry_run()?;
             if decisive != OF_KEYS {
                 params.refuse_those_of_keys()?;
             }
@@ -190,6 +191,17 @@ impl<'q> Params<'q> {
             *field = Some(decode(value)?);
         }
         Ok(())
+    }
+
+    /// Some commands have `-dry-run`, so a caller may expect it of a route.
+    fn refuse_dry_run(&self) -> Result<(), HttpError> {
+        match self.first_like(&["dry-run"]) {
+            Some((given, _)) => Err(HttpError::bad(format!(
+                "Unknown query parameter {}: the HTTP API has no dry run, so nothing was changed",
+                quote(given)
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn refuse_those_of_keys(&self) -> Result<(), HttpError> {

@@ -36,6 +36,10 @@ fn a_parameter_that_would_be_ignored_is_refused() {
             "?separator is for reading",
         ),
         ("DELETE k?recurse&filter=a", "", "?filter is for reading"),
+        ("DELETE k?recurse&end_before=b", "", "deletes all keys"),
+        ("DELETE k?recurse&prefix=k/a", "", "deletes all keys"),
+        ("DELETE k?recurse&dryRun=true", "", "has no dry run"),
+        ("PUT k?ttl_seconds=60", "v", "a POST with ?ttl=30s"),
         ("POST k?expire=0.1ns", "", "Invalid expire \"0.1ns\""),
         ("POST k?add=1&ttl=0.1ns", "", "Invalid ttl \"0.1ns\""),
         (
@@ -133,6 +137,7 @@ fn other_routes_refuse_the_parameters_of_keys_and_misspelt_ones_of_their_own() {
         ("/v1/txn?ttl=1h", "applies only to /v1/kv/"),
         ("/v1/session/create?TTL=30s", "applies only to /v1/kv/"),
         ("/v1/snapshot?accept_loss=keys", "mean \"accept-loss\""),
+        ("/v1/snapshot?dry-run", "has no dry run"),
         ("/v1/snapshot?grace-period=1h", "mean \"grace\""),
     ] {
         let answer = server.put(target, "");

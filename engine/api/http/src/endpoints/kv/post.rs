@@ -57,6 +57,8 @@ const OF_READS: &[&str] = &[
     "start-after",
     "watch",
 ];
+/// Names that callers guess for narrowing the deletion of a prefix.
+const GUESSED_BOUNDS: &[&str] = &["after", "before", "end-before", "prefix", "range-end"];
 /// The parameters that clients send with any request.
 const COMMON: [&str; 10] = [
     "audited",
@@ -89,6 +91,13 @@ fn refuse_write(method: &Method, params: &Params<'_>) -> Result<(), HttpError> {
         )));
     }
     params.refuse_misspellings(WRITES)?;
+    let is_ttl = |name: &str| name.to_ascii_lowercase().starts_with("ttl");
+    if let Some(given) = params.names().find(|name| is_ttl(name)) {
+        return Err(HttpError::bad(format!(
+            "Unknown query parameter {}: a POST with ?ttl=30s sets a TTL",
+            quote(&given)
+        )));
+    }
     if let Some((given, _)) = params.first_like(BOUNDS) {
         return Err(HttpError::bad(format!(
             "Query parameter {} does not go with a {method}: ?min and ?max bound a POST with ?add",
@@ -106,6 +115,12 @@ fn refuse_write(method: &Method, params: &Params<'_>) -> Result<(), HttpError> {
     }
     // Consul would delete the whole prefix.
     if method == Method::DELETE && params.recurse && !params.denies("recurse") {
+        if let Some((given, _)) = params.first_like(GUESSED_BOUNDS) {
+            return Err(HttpError::bad(format!(
+                "Unknown query parameter {}: ?recurse deletes all keys that begin with the path, so nothing was changed",
+                quote(given)
+            )));
+        }
         for (name, value) in [
             ("filter", params.get("filter")),
             ("separator", params.separator.as_deref()),

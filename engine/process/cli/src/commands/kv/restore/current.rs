@@ -15,7 +15,7 @@ use crate::{
 
 /// Most rows of a page. The server also limits its bytes.
 const PAGE_ROWS_MAX: usize = 2000;
-/// Longest path with its query that is sent, bytes. A server takes 16 KiB with the headers.
+/// Longest path with its query that is sent, bytes. A server of 0.10 takes 16 KiB with the headers.
 const TARGET_BYTES_MAX: usize = 15 * 1024;
 /// The parameter that allows any key in a path.
 pub(crate) const UNPRINTABLE: &str = "unprintable";
