@@ -89,13 +89,19 @@ impl Fleet {
         });
     }
 
+    /// Waits in steps, so that a slow machine fails only if it makes no progress.
+    fn wait_for_all_waiters(&self) {
+        for count in (100..=WAITERS).step_by(100) {
+            self.wait_for_waiters(|waiters| waiters >= count);
+        }
+    }
+
     /// Opens waiters after the index of a short value, and writes a large one. Returns them, and that value.
     fn wake<T>(&self, open: impl FnOnce(Index) -> T) -> (T, Vec<u8>) {
         // The agents have a few queries of their own.
         self.wait_for_waiters(|waiters| waiters < 20);
         let index = self.put(b"short");
         let waiters = open(index);
-        self.wait_for_waiters(|waiters| waiters >= WAITERS);
         let mut value = vec![0; VALUE_BYTES];
         fastrand::Rng::with_seed(index.0).fill(&mut value);
         self.put(&value);
@@ -122,7 +128,9 @@ impl Fleet {
             raw.stream.write_all(&frames).unwrap();
             raw
         };
-        (0..WAITERS / times).map(open).collect()
+        let connections = (0..WAITERS / times).map(open).collect();
+        self.wait_for_all_waiters();
+        connections
     }
 
     fn assert_within_limit(&self, scene: &str) {
@@ -140,8 +148,12 @@ impl Fleet {
 
     /// Watches get a change, and new ones then get the row.
     fn http_watches(&self, entry: &Server) {
-        let (mut watches, value) =
-            self.wake(|index| self.http(entry, &format!("/v1/kv/app/?watch&index={}", index.0)));
+        let (mut watches, value) = self.wake(|index| {
+            let watches = self.http(entry, &format!("/v1/kv/app/?watch&index={}", index.0));
+            // A watch renews its query every few seconds, so the server may never count all at once.
+            watches.iter().for_each(wait_for_response);
+            watches
+        });
         let text = format!("\"{}\"", BASE64_STANDARD.encode(value));
         for scene in ["watches", "new watches"] {
             if watches.is_empty() {
@@ -160,7 +172,11 @@ impl Fleet {
     /// A client agent forwards each `consistent` query by itself.
     fn http_queries(&self, entry: &Server) {
         let target = |index: Index| format!("/v1/kv/{KEY}?raw&consistent&index={}", index.0);
-        let (queries, value) = self.wake(|index| self.http(entry, &target(index)));
+        let (queries, value) = self.wake(|index| {
+            let queries = self.http(entry, &target(index));
+            self.wait_for_all_waiters();
+            queries
+        });
         let mut last = read_in_turns(&queries, VALUE_BYTES);
         while !last.ends_with(&value) {
             read_more(&queries[WAITERS - 1], &mut last);
@@ -218,6 +234,17 @@ fn assert_has_value(reply: &bytes::Bytes, value: &[u8]) {
         ReplyBody::Rows(rows) => assert!(rows[0].value == value),
         ReplyBody::Changes(changes) => assert!(changes.changes[0].row.value == value),
         other => panic!("{other:?}"),
+    }
+}
+
+/// Waits until the response has begun, and reads nothing of it.
+fn wait_for_response(stream: &TcpStream) {
+    while let Err(error) = stream.peek(&mut [0]) {
+        assert_eq!(
+            error.kind(),
+            ErrorKind::Interrupted,
+            "a watch got no response"
+        );
     }
 }
 
