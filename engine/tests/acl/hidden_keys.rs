@@ -343,3 +343,33 @@ fn hidden_changes_neither_fill_a_reply_of_a_watch_nor_end_its_wait() {
     assert!(found.changes.is_empty() && found.caught_up, "{found:?}");
     assert!(asked_at.elapsed() >= Duration::from_millis(250));
 }
+
+#[test]
+fn the_index_and_the_wait_of_an_unreadable_prefix_do_not_depend_on_its_keys() {
+    let group = guarded(1, json!({}));
+    let server = &group[0];
+    let token = bearer(server, "app", RULES);
+    for key in ["secret/1", "later"] {
+        assert!(put(server, &format!("/v1/kv/{key}"), ROOT, "1").is_true());
+    }
+    let mut native = Native::open(server, &token, 1);
+    for prefix in ["secret/", "none/"] {
+        for (given, ms, expected) in [(0, 0, 1), (2, 100, 2)] {
+            let asked_at = Instant::now();
+            let path = format!("/v1/kv/{prefix}?recurse&index={given}&wait={ms}ms");
+            let answer = get(server, &path, &token);
+            assert_eq!(answer.header("x-consul-index"), expected.to_string());
+            let list = QueryBody::KvRange(Box::new(KvRange {
+                prefix: prefix.into(),
+                ..KvRange::default()
+            }));
+            let index = Index(given);
+            let pieces = native.ask(prefix, list, Wait { index, ms });
+            assert_eq!(pieces[0].index, Index(expected), "{path}");
+            assert!(asked_at.elapsed().as_millis() >= (3 * ms / 2).into());
+        }
+    }
+    // A long wait ends early, because the token may be given the prefix meanwhile.
+    let path = "/v1/kv/none/?keys&index=1000000&wait=10m";
+    assert_eq!(get(server, path, &token).status, 404);
+}

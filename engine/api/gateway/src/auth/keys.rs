@@ -5,11 +5,16 @@
 //!
 //! Invariant: apart from its indexes, an answer is the same with and without the keys that its caller may not read.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_query::spanning::limit_of;
+use curia_runtime::timer::sleep;
 use curia_state::name_end;
-use wire::{ChangeOp, Failure, KvChange, KvVerb, QueryBody, Select, TxnError, TxnOps, TxnVerb};
+use wire::{
+    ChangeOp, Failure, Index, KvChange, KvVerb, QueryBody, Select, TxnError, TxnOps, TxnVerb, Wait,
+};
 
 use super::{forbidden, internal, principal::Principal, resolver::AclResolver};
 use crate::{Answer, AnswerBody, key_stream::KeyStream};
@@ -48,6 +53,20 @@ impl ListingMarks {
             nothing_readable: !principal.may_read_some(prefix),
         }
     }
+}
+
+/// The longest wait of a listing under which nothing is readable, so that its client soon notices a change of the rules.
+const UNREADABLE_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The index of a listing under which nothing is readable: that of the request, or 1. With the prefix's own index, any
+/// caller could spell the names of hidden keys.
+pub fn unreadable_index(wait: Wait) -> Index {
+    wait.index.max(Index(1))
+}
+
+/// The wait of such a listing. It goes by the clock, because an early return would tell the prefix's index too.
+pub async fn unreadable_wait(wait: Wait) {
+    sleep(Duration::from_millis(wait.ms.into()).min(UNREADABLE_WAIT_MAX)).await;
 }
 
 /// Rewrites a listing that may have hidden keys. It loses its limit, because a page's end is known only after filtering.

@@ -65,7 +65,7 @@ pub use filter::{AclFilter, Filtered, sees_all, sees_none};
 pub use initial_token::{accessor_of, prepare_token_deletion};
 pub use keys::{
     Folders, ListingMarks, check_key, count_visible, list_all, may_read_change, must_change,
-    must_read, wrong_keys,
+    must_read, unreadable_index, unreadable_wait, wrong_keys,
 };
 pub use lookups::TokenLookups;
 pub use mode::ReplicatedMode;

@@ -127,6 +127,11 @@ impl AuthorizedRead {
         })
     }
 
+    /// Whether it is a listing under which nothing is readable. The index of a watch does not depend on its prefix.
+    pub fn is_unreadable_listing(&self) -> bool {
+        self.marks.nothing_readable && !matches!(self.body, QueryBody::KvWatch { .. })
+    }
+
     /// Replaces a transaction by its narrowed form.
     pub fn narrow(&mut self, narrowed: Box<Narrowed>) {
         self.body = match self.body {

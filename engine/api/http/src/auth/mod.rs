@@ -20,7 +20,8 @@ pub(crate) use curia_gateway::auth::{
     AclFilter, AclResolver, Executed, Filtered, Folders, ListingMarks, Narrowed, Principal,
     Purpose, Rights, SyncAuthorizer, check_command, check_key, count_visible, executed,
     filter_results, found, hides_secrets, list_all, may_read_change, must_change, must_explain,
-    must_read, must_see, sees_none, selects_among_hidden, wrong_ops,
+    must_read, must_see, sees_none, selects_among_hidden, unreadable_index, unreadable_wait,
+    wrong_ops,
 };
 pub(crate) use permissions::{
     Permission, of as need_of, of_fixed as need_of_fixed, reveals_secrets,

@@ -36,6 +36,10 @@ impl ReadOptions {
         self.freshness.mode
     }
 
+    pub(crate) fn wait(&self) -> Wait {
+        self.wait
+    }
+
     /// The same without a wait.
     pub(crate) fn at_once(self) -> Self {
         Self {

@@ -248,12 +248,13 @@ impl NativeAuthorizer {
                     Box::pin(visible::changes(&first, *after, query.wait, ask)).await
                 }
                 body => {
-                    ask(
-                        shard_of(asked.narrowed.as_deref(), shard),
-                        query.wait,
-                        body.clone(),
-                    )
-                    .await
+                    let mut wait = query.wait;
+                    if query.waits() && asked.is_unreadable_listing() {
+                        Box::pin(auth::unreadable_wait(wait)).await;
+                        wait = Wait::default();
+                    }
+                    let shard = shard_of(asked.narrowed.as_deref(), shard);
+                    ask(shard, wait, body.clone()).await
                 }
             }
         };
@@ -280,6 +281,9 @@ impl NativeAuthorizer {
                 answer = ask(shard, Wait::default(), now.body.clone()).await?;
             }
             asked = now;
+        }
+        if asked.is_unreadable_listing() {
+            answer.index = auth::unreadable_index(query.wait);
         }
         if let (QueryBody::KvWatch { prefix, exact, .. }, AnswerBody::Changes(changes)) =
             (&query.body, &mut answer.body)

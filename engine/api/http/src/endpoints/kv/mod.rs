@@ -148,10 +148,15 @@ async fn get<G: Gateway>(
     } else {
         QueryBody::KvGet { key }
     };
+    let mut options = asked;
     if hides {
         auth::list_all(&mut body);
+        if asked.waits() && !principal.may_read_some(named_key(&body)) {
+            Box::pin(auth::unreadable_wait(asked.wait())).await;
+            options = asked.at_once();
+        }
     }
-    let mut answer = reads::read(&context.gateway, request.connection, asked, &body).await?;
+    let mut answer = reads::read(&context.gateway, request.connection, options, &body).await?;
     if context.acl_resolver.is_enabled() && asked.waits() {
         // Permissions may have changed during the wait.
         principal = context.principal(parts, params).await?;
@@ -162,8 +167,11 @@ async fn get<G: Gateway>(
             answer = Box::pin(all).await?;
         }
     }
-    let meta = Meta::of(&answer);
     let marks = hides.then(|| ListingMarks::of(&principal, named_key(&body)));
+    if marks.is_some_and(|marks| marks.nothing_readable) {
+        answer.index = auth::unreadable_index(asked.wait());
+    }
+    let meta = Meta::of(&answer);
     let mut reply = match answer.body {
         AnswerBody::Count(count) => ranges::count_reply(count, context.style(params.pretty)),
         AnswerBody::Keys(found) if page.is_count() => {
