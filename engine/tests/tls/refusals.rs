@@ -1,6 +1,10 @@
 //! Tests that `curia status` and `curia validate` name the cause for which running servers refuse each other.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use serde_json::{Value, json};
 
@@ -14,6 +18,8 @@ use crate::{
         wait_for,
     },
 };
+
+const LONGER_THAN_A_DIAL: Duration = Duration::from_secs(4);
 
 /// Waits until the status at `asked` has the cause. It must give no advice for servers that are down.
 fn wait_for_cause(asked: &Server, kind: &str, cause: &str) {
@@ -76,21 +82,21 @@ fn the_status_of_both_sides_names_why_a_running_server_is_refused() {
     group[1].start();
     wait_for_cause(&group[1], "server-waiting s2", "key does not match");
 
+    // A dial that gets no answer in time does not erase the cause.
+    wait_for_cause(&group[0], "server-refused s2", "key does not match");
+    group[1].pause();
+    let paused = Instant::now();
+    while paused.elapsed() < LONGER_THAN_A_DIAL {
+        let status = group[0].get_ok("/v1/operator/status").json();
+        assert_eq!(status["Servers"][1]["State"], "refused", "{status}");
+    }
+
     group[1].kill();
     let address = format!("-http-addr={}", group[0].http_address());
     wait_for("a server that is down", || {
         let out = finish(curia(&["status", &address]), "").out;
         check(out.contains("server-unreachable s2"), || out.clone())
     });
-
-    group[1].wipe();
-    group[1].configure(&good);
-    group[1]
-        .flags
-        .retain(|flag| !flag.starts_with("-retry-join") && !flag.starts_with("-bootstrap"));
-    group[1].flags.push("-bootstrap".to_owned());
-    group[1].start();
-    wait_for_cause(&group[0], "server-refused s2", "belongs to another cluster");
 }
 
 #[test]

@@ -227,6 +227,12 @@ fn another_cluster_in_a_members_place_stops_a_server_only_while_it_has_no_leader
     (1..3).for_each(|at| group[at].resume());
     group[2].wait_for_log("belongs to another cluster");
     group[2].put_until_true("/v1/kv/written", "v");
+    wait_for("the cause in the status", || {
+        let out = run(&group[2], "", &["status"]).out;
+        let has_cause =
+            |line: &str| line.contains("server-refused s1") && line.contains("another cluster");
+        check(out.lines().any(has_cause), || out.clone())
+    });
 
     group[1].kill();
     let killed = Instant::now();

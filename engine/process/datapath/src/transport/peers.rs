@@ -52,6 +52,9 @@ const KEEPALIVE: Duration = Duration::from_secs(2);
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_millis(1000);
 
+/// How long a refusal still holds while later dials get no answer in time.
+const REFUSAL_LIFE: Duration = Duration::from_secs(15);
+
 /// How long a request waits for a connection that is dialled for it, before it looks for the leader again.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -82,8 +85,8 @@ struct Peer {
     /// By [`Purpose`]: ends the wait before the next attempt to connect.
     redial: [Signal; 3],
     log_throttle: LogThrottle,
-    /// Why the last dial of the connection for reports has failed, if a server has answered it.
-    refusal: RefCell<Option<String>>,
+    /// When and why the connection for reports was refused, unless a later dial has had another answer.
+    refusal: RefCell<Option<(Instant, String)>>,
     /// Present while a forwarding connection that was dialled for a request is being opened, is open, or has just
     /// failed. The latch is set when the dial has ended.
     dialled: RefCell<Option<Latch>>,
@@ -244,9 +247,10 @@ impl PeerPool {
     /// By raft id: why a server that answers has no connection from this one. On the first executor.
     pub fn refusals(&self) -> BTreeMap<u64, String> {
         let peers = self.0.peers.borrow();
-        let refusals = peers
-            .iter()
-            .filter_map(|(id, peer)| Some((id.0, peer.refusal.borrow().clone()?)));
+        let refusals = peers.iter().filter_map(|(id, peer)| {
+            let (at, why) = peer.refusal.borrow().clone()?;
+            (at.elapsed() < REFUSAL_LIFE).then_some((id.0, why))
+        });
         refusals.collect()
     }
 
@@ -337,8 +341,12 @@ async fn keep(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>, purpose: Purpo
     while !peer.retired.get() {
         let connected = connect(&inner, server, &peer, purpose).await;
         if purpose == Purpose::Reports {
-            peer.refusal
-                .replace(connected.as_ref().err().cloned().flatten());
+            let mut refusal = peer.refusal.borrow_mut();
+            match &connected {
+                Err(NotConnected::Refused(why)) => *refusal = Some((Instant::now(), why.clone())),
+                Err(NotConnected::Unanswered) => {}
+                Ok(_) | Err(NotConnected::Other) => *refusal = None,
+            }
         }
         if let Ok(connection) = connected {
             wait = REDIAL_MIN;
@@ -392,22 +400,35 @@ async fn retire(inner: Rc<Inner>, server: ServerId, peer: Rc<Peer>) {
     peers.retain(|id, other| *id != server || !Rc::ptr_eq(other, &peer));
 }
 
-/// The error is why one side has refused the other, if that is the cause.
+/// Why a dial has given no connection.
+enum NotConnected {
+    /// By either side, for this cause.
+    Refused(String),
+    /// The server may only have been too busy.
+    Unanswered,
+    Other,
+}
+
 async fn connect(
     inner: &Inner,
     server: ServerId,
     peer: &Peer,
     purpose: Purpose,
-) -> Result<Connection, Option<String>> {
-    let address: SocketAddr = peer.address.borrow().parse().map_err(|_| None)?;
+) -> Result<Connection, NotConnected> {
+    let address: SocketAddr = peer
+        .address
+        .borrow()
+        .parse()
+        .map_err(|_| NotConnected::Other)?;
     let mut own = inner.greeter.greeting(Role::Peer);
     if purpose != Purpose::Raft {
         own.hello.lane = FORWARDING_LANE;
     }
     let greeted = match inner.greeter.greet(address, &own).await {
         Ok(greeted) => greeted,
-        Err(DialError::Refused(why)) => return Err(Some(why)),
-        Err(_) => return Err(None),
+        Err(DialError::Refused(why)) => return Err(NotConnected::Refused(why)),
+        Err(error) if error.may_be_overload() => return Err(NotConnected::Unanswered),
+        Err(_) => return Err(NotConnected::Other),
     };
     let Greeted {
         theirs,
@@ -418,7 +439,7 @@ async fn connect(
     let is_of_other_datacenter = *datacenter != own.hello.datacenter;
     if !theirs.hello.has_state {
         // Not logged: the peer may be about to learn of its cluster, or to join again after it was wiped.
-        return Err(Some(if is_of_other_datacenter {
+        return Err(NotConnected::Refused(if is_of_other_datacenter {
             format!(
                 "server {name} has no cluster, and is of datacenter {datacenter}; check its datacenter"
             )
@@ -442,7 +463,7 @@ async fn connect(
             theirs.hello.name, theirs.hello.cluster_id
         ),
         // Members have swapped addresses, or one has taken over that of a wiped server.
-        (Ok(()), _) if theirs.hello.raft_id != server => return Err(None),
+        (Ok(()), _) if theirs.hello.raft_id != server => return Err(NotConnected::Other),
         (Ok(()), None) => {
             let probes = TcpKeepalive::new()
                 .with_time(KEEPALIVE)
@@ -450,15 +471,19 @@ async fn connect(
             stream
                 .socket()
                 .set_tcp_keepalive(&probes)
-                .map_err(|_| None)?;
+                .map_err(|_| NotConnected::Other)?;
             let write_buffer = match purpose {
                 Purpose::Raft => WriteBuffer::of_raft(&stream),
                 Purpose::Forwarding | Purpose::Reports => WriteBuffer::new(&stream),
             };
-            return Ok((stream, decoder, write_buffer.map_err(|_| None)?));
+            return Ok((
+                stream,
+                decoder,
+                write_buffer.map_err(|_| NotConnected::Other)?,
+            ));
         }
         _ if theirs.hello.raft_id == own.hello.raft_id || inner.greeter.directory.is_removed() => {
-            return Err(None);
+            return Err(NotConnected::Other);
         }
         (Ok(()), Some(why)) => format!("server {} refuses this server: {why}", theirs.hello.name),
         (Err(why), _) => why,
@@ -466,7 +491,7 @@ async fn connect(
     if peer.log_throttle.admit(Instant::now()).is_some() {
         log::error!(target: "agent.server.rpc", "{complaint}");
     }
-    Err(Some(complaint))
+    Err(NotConnected::Refused(complaint))
 }
 
 async fn read_replies(
