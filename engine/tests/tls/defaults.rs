@@ -211,9 +211,8 @@ fn a_key_that_another_one_displaces_stays_in_the_data_directory() {
     server.kill();
     server.configure(&merged(&acl, json!({"encrypt": second})));
     server.start();
-    server.wait_for_log("agent running");
-    assert_eq!(former_keys(server), [&*own]);
     server.wait_for_log("which is now in");
+    assert_eq!(former_keys(server), [&*own]);
 
     fs::write(&file, &third).unwrap();
     for key in [json!(own), json!(second), json!({"file": file})] {
