@@ -138,6 +138,7 @@ fn other_routes_refuse_the_parameters_of_keys_and_misspelt_ones_of_their_own() {
         ("/v1/session/create?TTL=30s", "applies only to /v1/kv/"),
         ("/v1/snapshot?accept_loss=keys", "mean \"accept-loss\""),
         ("/v1/snapshot?dry-run", "has no dry run"),
+        ("/v1/snapshot?prefix=app/", "use `curia kv restore`"),
         ("/v1/snapshot?grace-period=1h", "mean \"grace\""),
     ] {
         let answer = server.put(target, "");

@@ -259,6 +259,11 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
     if call.params.freshness()?.mode == ReadMode::Stale {
         return Err(HttpError::internal("stale not allowed for restore"));
     }
+    if let Some((given, _)) = call.params.first_like(&["key", "prefix"]) {
+        return Err(HttpError::bad(format!(
+            "Unknown query parameter {given:?}: a restore replaces all data; for some keys, use `curia kv restore`"
+        )));
+    }
     let grace = call.params.get("grace").map(grace::parse).transpose()?;
     let grace = grace.filter(|_| purpose != Purpose::Rehearsal);
     let accepted = call.params.get(ACCEPT_LOSS).map(LossKind::parse_list);
