@@ -17,7 +17,7 @@ use crate::{
 #[derive(Args, Debug, Default)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct KvExpire {
-    /// The key, and a duration from 1s to 8760h, or 0
+    /// The key, and a duration from 1s to 365d, or 0
     #[arg(value_name = "KEY TTL")]
     args: Vec<String>,
     #[command(flatten)]

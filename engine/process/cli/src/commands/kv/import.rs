@@ -248,7 +248,7 @@ fn entry(text: &str) -> Result<Entry, String> {
             |left: &Duration| !left.is_zero() && left.as_millis() <= KEY_TTL_MS_MAX.into();
         let left = durations::parse(ttl).filter(is_valid).ok_or_else(|| {
             format!(
-                "the ttl {ttl:?} of key {} is not a duration such as 30s, up to 8760h",
+                "the ttl {ttl:?} of key {} is not a duration such as 30s, up to 365d",
                 entry.key
             )
         })?;

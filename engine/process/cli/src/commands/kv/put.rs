@@ -37,7 +37,7 @@ pub(crate) struct KvPut {
     /// Unsigned integer to store with the key, for the application's own use [default: 0]
     #[arg(long, value_name = "N")]
     flags: Option<String>,
-    /// Deletes the key after this time, from 1s to 8760h [default: remove its TTL]
+    /// Deletes the key after this time, from 1s to 365d [default: remove its TTL]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
     /// Keeps the key's TTL
