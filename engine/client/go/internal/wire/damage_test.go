@@ -100,7 +100,11 @@ func TestNumbersAreThoseOfTheSchema(t *testing.T) {
 		"NotMember": uint8(NotMember), "ShuttingDown": uint8(ShuttingDown), "SpansShards": uint8(SpansShards),
 		"Refused": uint8(Refused), "Internal": uint8(Internal), "Forbidden": uint8(Forbidden),
 	} {
-		match := regexp.MustCompile(`(?m)^// +(\d+) ` + name + `\b`).FindSubmatch(schema)
+		list := schema
+		if name == "TtlWithLock" { // which is also a value of Failed.refusal
+			_, list, _ = bytes.Cut(schema, []byte("Values of TxnError.code"))
+		}
+		match := regexp.MustCompile(`(?m)^// +(\d+) ` + name + `\b`).FindSubmatch(list)
 		if match == nil || string(match[1]) != strconv.Itoa(int(number)) {
 			t.Errorf("%s is %d, and the schema has %q", name, number, match)
 		}
