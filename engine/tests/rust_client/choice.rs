@@ -339,6 +339,8 @@ fn the_blocking_client_leaves_frozen_and_cut_off_servers_and_keeps_a_slow_one() 
         let served = [frozen.0, cut_off.0, written.0, slow.0];
         assert_eq!(served, [Ok(1), Ok(1), Ok(1), Ok(0)]);
         assert!(matches!(abandoned.0, Err(ClientError::OutcomeUnknown(_))));
+        // A child that another test is starting holds a copy of the socket until it executes.
+        soon(abandoned.1.reset_arrived.notified()).await;
         assert_reset(&abandoned.1).await;
     });
 }

@@ -14,9 +14,10 @@ use bytes::{Bytes, BytesMut};
 use curia_harness::network::reserve_port;
 use serde::Deserialize;
 use tokio::{
+    io::Interest,
     net::{TcpListener, TcpStream},
     select,
-    sync::watch,
+    sync::{Notify, watch},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -71,6 +72,8 @@ pub struct Mock {
     pub writes: AtomicUsize,
     /// How many connections it has found reset before it read from them.
     pub resets: AtomicUsize,
+    /// Notified when a reset arrives while it is frozen.
+    pub reset_arrived: Notify,
 }
 
 impl Mock {
@@ -85,6 +88,7 @@ impl Mock {
                 condition: watch::Sender::new(condition),
                 writes: AtomicUsize::new(0),
                 resets: AtomicUsize::new(0),
+                reset_arrived: Notify::new(),
             });
             mock.set(condition);
             if condition != Condition::Down {
@@ -140,7 +144,13 @@ impl Mock {
     async fn read(&self, stream: &TcpStream, space: &mut [u8]) -> io::Result<usize> {
         loop {
             stream.readable().await?;
-            self.until(|now| *now != Condition::Frozen).await;
+            let thawed = || self.until(|now| *now != Condition::Frozen);
+            select! {
+                biased;
+                () = thawed() => {}
+                _ = stream.ready(Interest::ERROR) => self.reset_arrived.notify_one(),
+            }
+            thawed().await;
             if let Some(reset) = stream.take_error()? {
                 self.resets.fetch_add(1, Ordering::SeqCst);
                 return Err(reset);
