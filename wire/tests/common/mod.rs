@@ -460,6 +460,10 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         filtered: true,
         ..reply(ReplyBody::Rows(vec![sample_row()]))
     };
+    let unreadable = Reply {
+        nothing_readable: true,
+        ..reply(ReplyBody::Count(0))
+    };
     let client = Hello {
         role: Role::Client,
         token: "0191f3ab-00ff-4c2d-9e7a-00000000000a".into(),
@@ -597,6 +601,10 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
             bare(FrameKind::Credit, 7, Credit { pieces: 2 }.encode()),
         ),
     ];
+    samples.push((
+        "reply-nothing-readable",
+        bare(FrameKind::Reply, 7, unreadable.encode()),
+    ));
     samples.extend(key_samples::samples());
     samples
 }

@@ -201,6 +201,7 @@ func recordedReply(f fields) Reply {
 	reply := Reply{
 		Index: f.uint("index"), KnownLeader: f["known_leader"] == true, More: f["more"] == true, Filtered: f["filtered"] == true,
 		Body: bodies[f.string("body_type")], OK: body["ok"] == true, Count: body.uint("count"),
+		NothingReadable: f["nothing_readable"] == true,
 	}
 	counts, _ := body["row_counts"].([]any)
 	for _, count := range counts {
