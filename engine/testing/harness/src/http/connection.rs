@@ -25,6 +25,8 @@ pub struct Connection {
     tls: Option<Box<Session>>,
     unread: Vec<u8>,
     events: VecDeque<Event>,
+    /// The text after the last whole event.
+    begun_event: Vec<u8>,
 }
 
 /// One answer. Header names are as they came.
@@ -88,6 +90,7 @@ impl Connection {
             tls: None,
             unread: Vec::new(),
             events: VecDeque::new(),
+            begun_event: Vec::new(),
         })
     }
 
@@ -185,7 +188,7 @@ impl Connection {
         next.ok()
     }
 
-    /// The next event of a stream, or how the stream has ended. A chunk holds whole events.
+    /// The next event of a stream, or how the stream has ended. A long event can span chunks.
     pub fn try_event(&mut self) -> std::result::Result<Event, StreamEnd> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -196,7 +199,14 @@ impl Connection {
             if chunk.is_empty() {
                 return Err(StreamEnd::Complete);
             }
-            let text = std::str::from_utf8(&chunk).unwrap();
+            let seen = self.begun_event.len().saturating_sub(1);
+            self.begun_event.extend_from_slice(&chunk);
+            let mut pairs = self.begun_event[seen..].windows(2);
+            let Some(end) = pairs.rposition(|pair| pair == b"\n\n") else {
+                continue;
+            };
+            let rest = self.begun_event.split_off(seen + end + 2);
+            let text = String::from_utf8(std::mem::replace(&mut self.begun_event, rest)).unwrap();
             self.events = text.split_terminator("\n\n").map(Event::parse).collect();
         }
     }
