@@ -1,6 +1,7 @@
 //! Tests that one large value for many waiters leaves agents within a small memory limit, and cuts off no reader.
 
 use std::{
+    cell::Cell,
     io::{ErrorKind, Read, Write},
     net::TcpStream,
 };
@@ -38,6 +39,8 @@ struct Fleet {
     agent: Server,
     group: Group,
     tokens: Vec<String>,
+    /// The most of its file that each agent has had resident, MiB. The kernel can evict those pages after the peak.
+    files_mib: [Cell<u64>; 2],
 }
 
 impl Fleet {
@@ -56,11 +59,14 @@ impl Fleet {
             acl::bearer(&group[0], &format!("p{number}"), &rules)
         };
         let tokens = (0..10).map(token).collect();
-        Self {
+        let fleet = Self {
             agent,
             group,
             tokens,
-        }
+            files_mib: Default::default(),
+        };
+        fleet.assert_within_limit("the start");
+        fleet
     }
 
     fn server(&self) -> &Server {
@@ -134,12 +140,14 @@ impl Fleet {
     }
 
     fn assert_within_limit(&self, scene: &str) {
-        for agent in [self.server(), &self.agent] {
+        for (agent, file_mib) in [self.server(), &self.agent].iter().zip(&self.files_mib) {
             let status = std::fs::read_to_string(format!("/proc/{}/status", agent.pid())).unwrap();
             let [peak, file] = ["VmHWM:", "RssFile:"].map(|name| {
                 let mut words = status.split_once(name).unwrap().1.split_whitespace();
                 words.next().unwrap().parse::<u64>().unwrap() / 1024
             });
+            let file = file.max(file_mib.get());
+            file_mib.set(file);
             let mib = peak - file + file.min(PROGRAM_MIB);
             println!("{scene}: {} has taken {mib} MiB", agent.name);
             assert!(mib <= LIMIT_MIB, "{scene}: {} took {mib} MiB", agent.name);
