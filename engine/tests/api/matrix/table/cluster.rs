@@ -57,7 +57,12 @@ fn sessions() -> Vec<Row> {
             ),
         row("GET", "/v1/session/ended", "/v1/session/ended")
             .gives(200, "\"Cause\":\"destroyed\"")
-            .hides(RULE, 200, "{\"Sessions\":[],")
+            // A destroy is shown only for its keys.
+            .hides(
+                "session \"n1\" { policy = \"$A\" }\nkey \"lost\" { policy = \"read\" }",
+                200,
+                "{\"Sessions\":[],",
+            )
             .refuses("/v1/session/ended?key=", 400, "Invalid key of 0 bytes")
             .refuses(
                 "/v1/session/ended?session=a0000000-0000-4000-8000-0000000000000",
