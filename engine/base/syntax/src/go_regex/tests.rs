@@ -119,8 +119,9 @@ fn classes_count_towards_the_limit_even_if_their_result_is_small() {
         format!("(?i){}", r"[\x00-\x{10ffff}]".repeat(100)),
         format!("[{}]", r"\pL".repeat(1000)),
     ] {
-        let error = Regex::new(&pattern, BYTES_MAX).unwrap_err();
-        assert_eq!(error, RegexError::TooLarge(BYTES_MAX));
+        let bytes_max = 128 * 1024;
+        let error = Regex::new(&pattern, bytes_max).unwrap_err();
+        assert_eq!(error, RegexError::TooLarge(bytes_max));
     }
 }
 
