@@ -87,7 +87,7 @@ fn await_result(file: &Path, before: Option<&str>) -> Result<(), CliError> {
         {
             return match text.split_once('\n').unwrap_or_default() {
                 (_, "") => Ok(()),
-                (_, error) => Err(CliError(error.trim_start_matches("Error: ").to_owned())),
+                (_, error) => Err(CliError(error.to_owned())),
             };
         }
         thread::sleep(RESULT_POLL);

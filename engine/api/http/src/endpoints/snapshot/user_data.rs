@@ -20,10 +20,7 @@ use curia_query::{
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
-use wire::{
-    Index, Query, QueryBody, ReadMode, Wait,
-    texts::{SNAPSHOT_SERVICE, SNAPSHOT_SESSION},
-};
+use wire::{Index, Query, QueryBody, ReadMode, Wait, texts};
 
 use crate::error::HttpError;
 
@@ -97,7 +94,10 @@ impl UserData {
             Self::Services => has_services(gateway, archive).await,
             Self::Sessions => {
                 let all = RecordQuery::Session(SessionQuery::List).encode();
-                any(gateway, all, |session| session["Name"] != SNAPSHOT_SESSION).await
+                any(gateway, all, |session| {
+                    session["Name"] != texts::SNAPSHOT_SESSION
+                })
+                .await
             }
             Self::PreparedQueries => {
                 let all = RecordQuery::Queries(PreparedQueryRead::List { hide_tokens: true });
@@ -144,7 +144,7 @@ async fn has_keys<G: Gateway>(gateway: &G) -> Result<bool, HttpError> {
 /// Servers that were started with the configuration of the archive's have only services of that archive.
 async fn has_services<G: Gateway>(gateway: &G, archive: &Summary) -> Result<bool, HttpError> {
     let is_own = |name: &String| {
-        !["consul", SNAPSHOT_SERVICE].contains(&name.as_str()) && !archive.has_service(name)
+        !["consul", texts::SNAPSHOT_SERVICE].contains(&name.as_str()) && !archive.has_service(name)
     };
     let has_own = |names: BTreeMap<String, IgnoredAny>| names.keys().any(is_own);
     any_slice(gateway, catalog(About::Services), has_own).await
