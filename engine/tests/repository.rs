@@ -451,10 +451,7 @@ fn the_benchmarks_share_the_build_of_the_server() {
 #[test]
 fn plain_cargo_covers_the_product_and_builds_no_planted_faults() {
     let selected = packages("normal", "--depth 0", "{p}");
-    for folder in crates()
-        .iter()
-        .filter(|it| !it.starts_with(root().join("engine/testing")))
-    {
+    for folder in crates() {
         let is_selected = |line: &String| line.contains(&format!("({})", folder.display()));
         assert!(
             selected.iter().any(is_selected),
@@ -474,14 +471,14 @@ fn plain_cargo_covers_the_product_and_builds_no_planted_faults() {
 }
 
 #[test]
-fn the_tests_of_one_crate_share_the_build_of_the_workspace() {
-    let tested = |arguments| packages("normal,dev,no-proc-macro", arguments, "{p} {f}");
-    let (workspace, anchor) = (tested("--workspace"), tested("-p curia-features"));
-    let rebuilt = Vec::from_iter(anchor.difference(&workspace));
-    assert!(anchor.len() > 100);
+fn the_tests_of_the_product_share_the_build_of_the_workspace() {
+    let tested = |arguments| packages("normal,build,dev", arguments, "{p} {f}");
+    let (workspace, product) = (tested("--workspace"), tested("--offline"));
+    let rebuilt = Vec::from_iter(product.difference(&workspace));
+    assert!(product.len() > 100);
     assert!(
         rebuilt.is_empty(),
-        "the workspace gives these more features; add them in engine/testing/features: {rebuilt:#?}"
+        "the workspace gives these more features; add them to the dev-dependencies of engine/Cargo.toml: {rebuilt:#?}"
     );
 }
 
