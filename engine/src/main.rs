@@ -106,17 +106,17 @@ fn start_agent(config: AgentConfig, source: Source) -> Result<(), StartError> {
     done
 }
 
-/// Cargo unifies features, so a `curia` that is built together with the tests of `bench` contains the
-/// simulator's planted faults. Only tests may serve from such a binary.
+/// Cargo unifies features, so a `curia` that is built by `cargo test` contains the simulator's
+/// planted faults. Only tests may serve from such a binary.
 fn refuse_planted_faults() -> Result<(), String> {
     const ALLOW: &str = "CURIA_ALLOW_PLANTED_FAULTS";
     if !curia_fault::COMPILED_IN || std::env::var_os(ALLOW).is_some_and(|value| value == "1") {
         return Ok(());
     }
     Err(format!(
-        "this binary contains the simulator's planted faults, because it was built with the \
-         tests of `bench` or the feature `simulation`. Build it with `cargo build --release -p \
-         engine`; tests set {ALLOW}=1"
+        "this binary contains the simulator's planted faults, because it was built by \
+         `cargo test` or with the feature `simulation`. Build it with `cargo build --release`; \
+         tests set {ALLOW}=1"
     ))
 }
 

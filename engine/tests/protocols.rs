@@ -1,6 +1,6 @@
 //! Tests of the command line and the native client against fake servers, with no cluster.
 //!
-//! They are one program to save link time; `scripts/tests` runs its modules in parallel.
+//! They are one program to save link time.
 
 mod without_cluster;
 

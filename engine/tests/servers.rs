@@ -1,6 +1,6 @@
 //! Process tests: real `curia` servers, started as a user starts them, with one folder per subject.
 //!
-//! They are one program to save link time; `scripts/tests` runs its modules in parallel.
+//! They are one program to save link time.
 
 mod acl;
 mod agent;

@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+use curia_fault::process::UNPACED_VARIABLE;
 use curia_load::{
     Consistency, Event, Frames, Op, Session, Sessions, Verdict,
     http::{Http, KvDialect},
@@ -27,8 +28,8 @@ const BASELINE: &str = concat!(
 const UPDATE: &str = "CURIA_UPDATE_BASELINE";
 const BURSTS: usize = 40;
 const WORSE_PERCENT_MAX: f64 = 10.0;
-/// A further allowance per request, for a slow host on which pacing divides a burst into several rounds.
-const PACING_CALLS_MAX: f64 = 0.1;
+/// A further allowance per request, for the timers that fire during a burst on a slow host.
+const TIMER_CALLS_MAX: f64 = 0.1;
 
 /// A traced thread, which runs only within [`Self::finish_call`].
 struct Traced(libc::pid_t);
@@ -236,9 +237,20 @@ fn measure_events(server: &Server, watchers: usize) -> Vec<f64> {
     counts
 }
 
+/// On a slow host, pacing would divide a burst into several rounds.
+fn unpaced_server() -> Group {
+    let mut group = Group::new(1, &["-executors=1", "-log-level=info"]);
+    group[0].env.push((UNPACED_VARIABLE.into(), "1".into()));
+    group.form();
+    group
+}
+
 #[test]
 fn a_request_takes_no_more_system_calls_than_in_the_baseline() {
-    let group = Group::formed(1, &["-executors=1", "-log-level=info"]);
+    if !curia_fault::COMPILED_IN {
+        return curia_testing::skip("needs the planted faults: run cargo test without --package");
+    }
+    let group = unpaced_server();
     let server = &group[0];
     server.put_until_true("/v1/kv/key", "");
     if server.metric("curia.executor.io_uring") == 0.0 || Traced::executor_of(server).is_err() {
@@ -275,7 +287,7 @@ fn a_request_takes_no_more_system_calls_than_in_the_baseline() {
             let calls = measure()[BURSTS / 10];
             let recorded = baseline[name];
             check(
-                calls <= recorded * (1.0 + WORSE_PERCENT_MAX / 100.0) + PACING_CALLS_MAX,
+                calls <= recorded * (1.0 + WORSE_PERCENT_MAX / 100.0) + TIMER_CALLS_MAX,
                 || {
                     format!(
                         "the calls per request rose from {recorded} to {calls}; if that is intended, run this test with {UPDATE}=1"
@@ -288,7 +300,7 @@ fn a_request_takes_no_more_system_calls_than_in_the_baseline() {
 
 #[test]
 fn a_burst_on_one_connection_shares_a_flush() {
-    let mut group = Group::formed(1, &["-executors=1"]);
+    let mut group = unpaced_server();
     let server = &mut group[0];
     server.put_until_true("/v1/kv/key", "");
     let mut connections = Connection::open(Frames, server.server_address(), 1);

@@ -7,10 +7,9 @@
 use std::{
     fs::File,
     io::{Read, Write},
-    os::fd::FromRawFd,
+    os::{fd::AsRawFd, unix::fs::OpenOptionsExt},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    ptr,
 };
 
 use crate::cluster::{check, group::Group, server::Server, wait_for};
@@ -274,19 +273,18 @@ impl Drop for Running {
 
 /// A new terminal: its screen, and the device that a program uses.
 pub fn open_terminal() -> [File; 2] {
-    let (mut screen, mut terminal) = (0, 0);
-    // SAFETY: both pointers are to locals and the others may be null. The new descriptors have no other owner.
+    // Not `openpty`, whose descriptors the programs of other tests would inherit.
+    let mut options = File::options();
+    options.read(true).write(true).custom_flags(libc::O_NOCTTY);
+    let screen = options.open("/dev/ptmx").unwrap();
+    let mut number: libc::c_uint = 0;
+    // SAFETY: the descriptor is open, and the pointer is to a local.
     unsafe {
-        let opened = libc::openpty(
-            &mut screen,
-            &mut terminal,
-            ptr::null_mut(),
-            ptr::null(),
-            ptr::null(),
-        );
-        assert_eq!(opened, 0);
-        [screen, terminal].map(|descriptor| File::from_raw_fd(descriptor))
+        assert_eq!(libc::unlockpt(screen.as_raw_fd()), 0);
+        let named = libc::ioctl(screen.as_raw_fd(), libc::TIOCGPTN, &raw mut number);
+        assert_eq!(named, 0);
     }
+    [screen, options.open(format!("/dev/pts/{number}")).unwrap()]
 }
 
 /// Runs a command whose standard input and output are a terminal.

@@ -8,6 +8,14 @@ use std::sync::LazyLock;
 /// The environment variable that names the active fault.
 pub const VARIABLE: &str = "CURIA_PLANTED_FAULT";
 
+/// The environment variable for [`is_unpaced`].
+pub const UNPACED_VARIABLE: &str = "CURIA_TEST_UNPACED";
+
+/// Whether a test has turned pacing off. Pacing goes by the clock, so it changes what a slow host counts.
+pub fn is_unpaced() -> bool {
+    crate::COMPILED_IN && std::env::var_os(UNPACED_VARIABLE).is_some()
+}
+
 /// A fault of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {

@@ -1,8 +1,7 @@
 //! Reports a test that the host cannot run.
 //!
-//! Rust's test runner would count such a test as passed and hide its output. `scripts/tests` counts the lines
-//! that this module writes instead, and groups them by cause. So a cause says what would enable the test, and holds
-//! nothing that differs between tests.
+//! Rust's test runner counts such a test as passed and hides its output, so this module writes a line past the runner.
+//! A cause says what would enable the test.
 
 use std::{env, fmt::Display, io, io::Write, net::TcpListener, process::Command, thread};
 

@@ -12,6 +12,7 @@ use std::{
 use curia_runtime::{
     affinity,
     executor::{Backend, Executor, ExecutorError, Options},
+    pacing,
 };
 
 use super::host::patiently;
@@ -87,6 +88,9 @@ pub(crate) fn make_one(
     is_pinned: bool,
     backend: Backend,
 ) -> Result<Executor, ExecutorError> {
+    if curia_fault::process::is_unpaced() {
+        pacing::disable();
+    }
     patiently(|| {
         Executor::new(Options {
             backend,
