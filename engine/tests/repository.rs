@@ -368,7 +368,6 @@ fn the_top_level_is_what_it_should_be() {
         ".ci",
         ".github",
         ".cargo",
-        ".config",
         "rust-toolchain.toml",
         "rustfmt.toml",
         "clippy.toml",

@@ -42,8 +42,7 @@ struct Terminal {
 
 impl Terminal {
     fn open(dev: &Dev) -> Self {
-        // Unlike the originals, the copies are closed on exec.
-        let [screen, device] = open_terminal().map(|file| file.try_clone().unwrap());
+        let [screen, device] = open_terminal();
         // SAFETY: the call takes no pointers.
         unsafe { libc::fcntl(screen.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK) };
         let mut shell = program(dev, "bash");
