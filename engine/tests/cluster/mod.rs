@@ -24,16 +24,26 @@ pub mod pki;
 pub mod requests;
 pub mod server;
 
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
 pub use curia_harness::{PATIENCE, http};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// The executable under test.
 pub const CURIA: &str = env!("CARGO_BIN_EXE_curia");
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Polls until `check` gives something; panics with its last word when patience is over.
-pub fn wait_for<T>(what: &str, check: impl FnMut() -> Result<T, String>) -> T {
-    curia_harness::poll(PATIENCE, check)
-        .unwrap_or_else(|why| panic!("{what}: not within {PATIENCE:?}: {why}"))
+pub fn wait_for<T>(what: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
+    let began = Instant::now();
+    let polled = curia_harness::poll(PATIENCE, || {
+        // A long wait polls less often, because a check may start a program.
+        check().inspect_err(|_| thread::sleep((began.elapsed() / 50).min(POLL_PAUSE_MAX)))
+    });
+    polled.unwrap_or_else(|why| panic!("{what}: not within {PATIENCE:?}: {why}"))
 }
 
 /// The value of an operation that must succeed.

@@ -3,7 +3,7 @@
 use std::{fs, io::Write, net::TcpStream};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
     cluster::{check, group::Group, server::Server, wait_for},
@@ -18,9 +18,11 @@ fn write_generation(server: &Server, bytes: usize, total_bytes: usize) -> Result
         let set = |number| {
             let folder = if number == 0 { "kept" } else { "gone" };
             let key = format!("{folder}/{bytes}/{batch}/{number}");
-            json!({"KV": {"Verb": "set", "Key": key, "Value": value}})
+            // Unoptimised, serde would take seconds to escape the values.
+            format!(r#"{{"KV":{{"Verb":"set","Key":"{key}","Value":"{value}"}}}}"#)
         };
-        let answer = server.put_any("/v1/txn", Value::from_iter((0..12).map(set)).to_string());
+        let operations = Vec::from_iter((0..12).map(set)).join(",");
+        let answer = server.put_any("/v1/txn", format!("[{operations}]"));
         if answer.status == 507 {
             return Err(answer.text());
         }
