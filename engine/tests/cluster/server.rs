@@ -7,6 +7,7 @@ use std::{
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::ExitStatus,
+    sync::atomic::{AtomicU64, Ordering},
 };
 
 use curia_harness::{Agent, HTTP_PORT, SERVER_PORT};
@@ -15,11 +16,15 @@ use super::{CURIA, must, wait_for};
 
 /// Lines of a server's log that a failing test prints.
 const LOG_LINES_SHOWN: usize = 60;
+/// What the file of an optimised program keeps resident, MiB. That of a test build is several times as long.
+const PROGRAM_MIB: u64 = 24;
 
 /// An [`Agent`] whose operations must succeed. A test that fails prints the end of its log.
 pub struct Server {
     agent: Agent,
     temporary: PathBuf,
+    /// The most of its file that the process has had resident, MiB. The kernel can evict those pages after the peak.
+    file_mib: AtomicU64,
 }
 
 impl Deref for Server {
@@ -42,7 +47,11 @@ impl Server {
         fs::create_dir_all(&temporary).expect("the test's directory is writable");
         let mut agent = Agent::new(CURIA.as_ref(), home, name, ip, flags);
         (agent.env).push(("TMPDIR".into(), temporary.display().to_string()));
-        Self { agent, temporary }
+        Self {
+            agent,
+            temporary,
+            file_mib: AtomicU64::new(0),
+        }
     }
 
     pub fn http_address(&self) -> SocketAddr {
@@ -68,6 +77,7 @@ impl Server {
     /// Starts the process. Its output is appended to its log.
     pub fn start(&mut self) {
         assert!(!self.is_running(), "{} runs already", self.name);
+        self.file_mib = AtomicU64::new(0);
         must(self.agent.start());
     }
 
@@ -187,6 +197,17 @@ impl Server {
             .flatten()
             .map(|entry| entry.file_name().to_string_lossy().into_owned())
             .collect()
+    }
+
+    /// The peak of its resident memory, MiB, if it were an optimised program.
+    pub fn peak_mib(&self) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
+        let [peak, file] = ["VmHWM:", "RssFile:"].map(|name| {
+            let mut words = status.split_once(name).unwrap().1.split_whitespace();
+            words.next().unwrap().parse::<u64>().unwrap() / 1024
+        });
+        let file = self.file_mib.fetch_max(file, Ordering::Relaxed).max(file);
+        peak.saturating_sub(file) + file.min(PROGRAM_MIB)
     }
 
     /// Counters and gauges of `/v1/agent/metrics`.

@@ -15,7 +15,7 @@ use crate::cluster::{
     server::Server,
 };
 
-const LIMIT_MIB: usize = 128;
+const LIMIT_MIB: u64 = 128;
 /// Processor time that only quadratic work takes, even without optimization.
 const REQUEST_MS_MAX: u64 = 5000;
 const BODY_BYTES_MAX: usize = 512 * 1024;
@@ -103,14 +103,6 @@ fn shapes(bytes: usize) -> [Vec<String>; 2] {
     [refused, passing]
 }
 
-fn peak_mib(server: &Server) -> usize {
-    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let mut words = status
-        .split_whitespace()
-        .skip_while(|word| *word != "VmHWM:");
-    words.nth(1).unwrap().parse::<usize>().unwrap() / 1024
-}
-
 /// The processor time of all threads, in ns. Unlike the time of day, it does not depend on other tests.
 fn processor_ns(server: &Server) -> u64 {
     let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
@@ -166,7 +158,7 @@ fn no_route_takes_a_server_past_its_memory_limit() {
                     _ => http.post(&with(&path, secret), body.as_bytes()),
                 };
                 let status = answer.map(|answer| answer.status);
-                let peak = peak_mib(server);
+                let peak = server.peak_mib();
                 let ms = processor_ns(server).saturating_sub(before_ns) / 1_000_000;
                 assert!(
                     peak < LIMIT_MIB && ms < REQUEST_MS_MAX,
@@ -183,7 +175,7 @@ fn a_costly_body_is_refused_in_words_before_it_is_built() {
     let group = limited();
     let server = &group[0];
     let reader = bearer(server, "reader", r#"key_prefix "" { policy = "read" }"#);
-    let before = peak_mib(server);
+    let before = server.peak_mib();
     let many = |item: &str, count| list(item, count, BODY_BYTES_MAX);
     let service = |more: &str, checks: String| format!(r#"{{"Name":"a",{more}"Checks":{checks}}}"#);
     let checks = many(r#"{"TTL":"1h"}"#, 1000);
@@ -285,7 +277,7 @@ fn a_costly_body_is_refused_in_words_before_it_is_built() {
         failure.message.contains("too many maps and arrays"),
         "{failure:?}"
     );
-    let grown = peak_mib(server) - before;
+    let grown = server.peak_mib().saturating_sub(before);
     assert!(grown < 32, "{grown} MiB");
 }
 

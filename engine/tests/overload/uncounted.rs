@@ -23,7 +23,7 @@ use crate::{
     links::client_agents::client,
 };
 
-const LIMIT_MIB: f64 = 200.0;
+const LIMIT_MIB: u64 = 200;
 const MIB: f64 = 1024.0 * 1024.0;
 /// What a scene may add without being counted: buffers that reach their size, and the error of the counter.
 const UNCOUNTED_BYTES_MAX: f64 = MIB;
@@ -56,12 +56,6 @@ fn memory(agent: &Server) -> [f64; 2] {
             .as_f64()
             .unwrap()
     })
-}
-
-fn peak_mib(agent: &Server) -> f64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", agent.pid())).unwrap();
-    let mut words = status.split_once("VmHWM:").unwrap().1.split_whitespace();
-    words.next().unwrap().parse::<f64>().unwrap() / 1024.0
 }
 
 /// A server and a client agent, with ACLs and audit logs. Their default token may do everything.
@@ -105,8 +99,8 @@ impl Fleet {
                 let most = UNCOUNTED_BYTES_MAX + UNCOUNTED_PART_MAX * allocated.max(0.0);
                 check(uncounted <= most, || line.clone()).map(|()| line)
             });
-            println!("{line}; its peak is {:.0} MiB", peak_mib(agent));
-            assert!(before[0] > 0.0 && peak_mib(agent) <= LIMIT_MIB, "{line}");
+            println!("{line}; its peak is {} MiB", agent.peak_mib());
+            assert!(before[0] > 0.0 && agent.peak_mib() <= LIMIT_MIB, "{line}");
         }
         kept
     }

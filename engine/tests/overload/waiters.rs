@@ -1,7 +1,6 @@
 //! Tests that one large value for many waiters leaves agents within a small memory limit, and cuts off no reader.
 
 use std::{
-    cell::Cell,
     io::{ErrorKind, Read, Write},
     net::TcpStream,
 };
@@ -28,8 +27,6 @@ use crate::{
 };
 
 const LIMIT_MIB: u64 = 128;
-/// What the file of an optimised program keeps resident, MiB. That of a test build is several times as long.
-const PROGRAM_MIB: u64 = 24;
 const WAITERS: usize = 1000;
 const VALUE_BYTES: usize = 500_000;
 const KEY: &str = "app/a";
@@ -39,8 +36,6 @@ struct Fleet {
     agent: Server,
     group: Group,
     tokens: Vec<String>,
-    /// The most of its file that each agent has had resident, MiB. The kernel can evict those pages after the peak.
-    files_mib: [Cell<u64>; 2],
 }
 
 impl Fleet {
@@ -63,7 +58,6 @@ impl Fleet {
             agent,
             group,
             tokens,
-            files_mib: Default::default(),
         };
         fleet.assert_within_limit("the start");
         fleet
@@ -140,15 +134,8 @@ impl Fleet {
     }
 
     fn assert_within_limit(&self, scene: &str) {
-        for (agent, file_mib) in [self.server(), &self.agent].iter().zip(&self.files_mib) {
-            let status = std::fs::read_to_string(format!("/proc/{}/status", agent.pid())).unwrap();
-            let [peak, file] = ["VmHWM:", "RssFile:"].map(|name| {
-                let mut words = status.split_once(name).unwrap().1.split_whitespace();
-                words.next().unwrap().parse::<u64>().unwrap() / 1024
-            });
-            let file = file.max(file_mib.get());
-            file_mib.set(file);
-            let mib = peak - file + file.min(PROGRAM_MIB);
+        for agent in [self.server(), &self.agent] {
+            let mib = agent.peak_mib();
             println!("{scene}: {} has taken {mib} MiB", agent.name);
             assert!(mib <= LIMIT_MIB, "{scene}: {} took {mib} MiB", agent.name);
         }

@@ -2,15 +2,9 @@
 
 use serde_json::json;
 
-use crate::cluster::{group::Group, server::Server};
+use crate::cluster::group::Group;
 
-const LIMIT_MIB: usize = 150;
-
-fn peak_mib(server: &Server) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let mut words = status.split_whitespace().skip_while(|it| *it != "VmHWM:");
-    words.nth(1).unwrap().parse::<usize>().unwrap() / 1024
-}
+const LIMIT_MIB: u64 = 150;
 
 #[test]
 fn a_restart_does_not_keep_each_check_that_transactions_have_replaced() {
@@ -31,6 +25,6 @@ fn a_restart_does_not_keep_each_check_that_transactions_have_replaced() {
     group.wait_for_leader();
     let checks = group[0].http().get("/v1/health/node/n").unwrap().json();
     assert_eq!(checks[0]["Output"], "399");
-    let peak = peak_mib(&group[0]);
+    let peak = group[0].peak_mib();
     assert!(peak <= LIMIT_MIB, "{peak} MiB");
 }
