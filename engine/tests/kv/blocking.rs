@@ -262,7 +262,10 @@ fn waiters_stay_with_a_follower_that_was_paused() {
     thread::sleep(Duration::from_millis(2500));
     group[follower].resume();
     thread::sleep(Duration::from_millis(500));
-    assert_eq!([leader, follower].map(|at| waiters(&group[at])), [0.0, 1.0]);
+    wait_for("a waiter at the follower alone", || {
+        let counts = [leader, follower].map(|at| waiters(&group[at]));
+        check(counts == [0.0, 1.0], || format!("{counts:?}"))
+    });
     group[leader].put_true("/v1/kv/f", "2");
     assert_eq!(waiter.answer().text(), "2");
 }

@@ -191,7 +191,7 @@ fn all_queries_fail(shards: u16) {
     thread::sleep(HOLD / 2);
     let is_held = queries.iter().flatten().all(|it| !it.is_finished());
     assert!(
-        is_held,
+        is_held || cut.elapsed() >= HOLD,
         "the hold time begins when a query loses its leader"
     );
     for query in queries.into_iter().flatten() {

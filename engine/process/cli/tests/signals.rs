@@ -8,7 +8,7 @@ use std::{fs::File, io::Read, thread};
 use curia_cli::process::signals::SignalFd;
 
 fn main() {
-    // nextest first asks for the list of tests, and for that of the ignored ones.
+    // A test runner may first ask for the list of tests, and for that of the ignored ones.
     let has_flag = |flag: &str| std::env::args().any(|it| it == flag);
     if has_flag("--list") {
         if !has_flag("--ignored") {
