@@ -314,7 +314,7 @@ paths:
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}
             X-Curia-Next: {$ref: '#/components/headers/X-Curia-Next'}
-            X-Curia-Marks-Last: {schema: {type: boolean}, description: 'Of a watch: it has `Last`, and obeys `exact`. A server of 0.9 does neither.'}
+            X-Curia-Marks-Last: {schema: {type: boolean}, description: 'Of a watch: it has `Last`, and obeys `exact`.'}
             X-Curia-Range: {$ref: '#/components/headers/X-Curia-Range'}
             X-Curia-Nothing-Readable: {$ref: '#/components/headers/X-Curia-Nothing-Readable'}
           content:
@@ -3178,7 +3178,7 @@ components:
       description: The key's `ModifyIndex` after a write that took effect, from feature level 10.
     X-Curia-Range:
       schema: {type: boolean}
-      description: Confirms `start`, `end`, `reverse` or `count`. Consul and curia 0.9 ignore them, and do not send it.
+      description: Confirms `start`, `end`, `reverse` or `count`. Consul ignores them, and does not send it.
     X-Curia-Nothing-Readable:
       schema: {type: boolean}
       description: Of a listing or watch. The token's rules allow no key with this prefix, so an empty result says nothing.

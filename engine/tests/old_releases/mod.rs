@@ -1,4 +1,4 @@
-//! Checks that only the replay of old logs, the readers of formats and their tests name a release before 0.9.
+//! Checks that only the replay of old logs, the readers of formats and their tests name a release before 0.10.
 //!
 //! Older agents are refused, so any other code for such a release would be dead.
 
@@ -12,24 +12,32 @@ const ALLOWED: &[&str] = &[
     "engine/store/fsm/src/tests/replay",
     // The readers of formats, and their tests.
     "engine/api/registry/src/consul_dir.rs",
+    "engine/api/registry/src/local/files.rs",
+    "engine/api/registry/src/local/tests/newer_kinds.rs",
     "engine/process/cli/src/commands/cluster/state.rs",
     "engine/process/cli/src/commands/cluster/survey.rs",
     "engine/process/server/src/executor/logs.rs",
+    "engine/process/server/src/start.rs",
     "engine/process/server/src/startup/logs.rs",
     "engine/raft/cluster/src/departure.rs",
+    "engine/raft/cluster/src/origin.rs",
     "engine/raft/membership/src/clients/known_servers.rs",
     "engine/raft/wal/src/walk.rs",
+    "engine/store/archive/src/container.rs",
     "engine/store/archive/src/shapes.rs",
     "engine/store/archive/src/tests/current_consul.rs",
     "engine/store/definitions/src/registration/parser/check.rs",
+    "engine/tests/acl/safe_defaults.rs",
     "engine/tests/cli/cluster/mod.rs",
     "engine/tests/links/client_identity.rs",
     "engine/tests/releases/data.rs",
+    "engine/tests/releases/protection.rs",
     "wire/frames/src/members.rs",
     "wire/frames/src/peer_set.rs",
     "wire/tests/peer_set.rs",
-    // The tests of the refusal, and of this rule.
+    // The tests of the refusals, and of this rule.
     "engine/tests/releases/floor.rs",
+    "engine/tests/releases/hold.rs",
     "engine/tests/old_releases/",
 ];
 
@@ -39,7 +47,7 @@ const BEFORE_RELEASE: [&str; 7] = [
 ];
 const UNITS: [&str; 4] = ["s", "ms", "µs", "%"];
 
-/// The first words of `text` that name a release from 0.1 to 0.8. They may span lines, or be part of an identifier.
+/// The first words of `text` that name a release from 0.1 to 0.9. They may span lines, or be part of an identifier.
 fn old_release(text: &str) -> Option<String> {
     let text = text
         .to_lowercase()
@@ -53,7 +61,7 @@ fn old_release(text: &str) -> Option<String> {
     let is_old = |number: &str| {
         matches!(
             number.as_bytes(),
-            [b'0', b'.', b'1'..=b'8'] | [b'0', b'.', b'1'..=b'8', b'.', ..]
+            [b'0', b'.', b'1'..=b'9'] | [b'0', b'.', b'1'..=b'9', b'.', ..]
         )
     };
     let found = words.windows(3).find(|words| {
@@ -70,7 +78,8 @@ fn a_release_is_told_from_other_numbers() {
         ("never up to 0.7", true),
         ("fn release_0_4_opens()", true),
         ("needs curia 0.6.0", true),
-        ("release 0.9, and release 0.10", false),
+        ("release 0.9", true),
+        ("release 0.10", false),
         ("more than 0.5 s, or up to 0.2 %", false),
         ("raft-rs 0.7", false),
     ] {
@@ -79,7 +88,7 @@ fn a_release_is_told_from_other_numbers() {
 }
 
 #[test]
-fn only_replay_and_the_readers_of_formats_name_a_release_before_0_9() {
+fn only_replay_and_the_readers_of_formats_name_a_release_before_0_10() {
     let mut found = Vec::new();
     for extension in ["rs", "js", "go"] {
         for path in files(&["engine", "wire", "bench"], extension) {
@@ -95,6 +104,6 @@ fn only_replay_and_the_readers_of_formats_name_a_release_before_0_9() {
     }
     assert!(
         found.is_empty(),
-        "the oldest peer is 0.9: delete the code for an older one, or add a reader of its stored data to ALLOWED: {found:#?}"
+        "the oldest peer is 0.10: delete the code for an older one, or add a reader of its stored data to ALLOWED: {found:#?}"
     );
 }

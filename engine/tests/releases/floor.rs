@@ -3,11 +3,9 @@
 use bytes::Bytes;
 use curia_datapath::transport::link::dial;
 use curia_link::{LinkBody, LinkRequest, open};
-use curia_membership::{Details, LinkDetails, Profile, Report};
-use curia_shard::Transfer;
+use curia_membership::{Details, LinkDetails};
 use futures_lite::{StreamExt, stream};
 use serde_json::json;
-use wire::ShardId;
 
 use crate::{
     cluster::{group::Group, server::Server},
@@ -18,38 +16,24 @@ use crate::{
 fn assert_too_old(refusal: Option<String>, cause: &str) {
     let why = refusal.expect("a refusal");
     assert!(
-        why.contains(cause) && why.contains("upgrade to 0.9 first"),
+        why.contains(cause) && why.contains("upgrade to 0.10 first"),
         "{why}"
     );
 }
 
 #[test]
-fn a_member_is_refused_by_its_greeting_or_from_its_first_report_until_it_is_upgraded() {
+fn a_member_is_refused_by_its_greeting_until_it_is_upgraded() {
     let mut group = Group::formed(2, &[]);
     group[1].kill();
     let server = &group[0];
     let refusal =
         |change: fn(&mut Details)| greet_as_peer(server, change).1.details.unwrap().refusal;
     assert_too_old(
-        refusal(|details| details.feature_level = 8),
-        "feature level 8",
+        refusal(|details| details.feature_level = 9),
+        "feature level 9",
     );
-
-    let (mut raw, answer) = greet_as_peer(server, |details| details.process = 1);
-    assert_eq!(answer.details.unwrap().refusal, None);
-    let profile = Profile {
-        version: "0.8.0".to_owned(),
-        ..Profile::default()
-    };
-    let report = Report {
-        profile: Some(profile),
-        ..Report::default()
-    };
-    raw.send(&Transfer::Report(Box::new(report)).into_frame(ShardId(0)));
-    raw.expect_close();
-    assert_too_old(refusal(|details| details.process = 1), "runs curia 0.8");
-    assert_eq!(refusal(|details| details.process = 2), None);
-    server.wait_for_log("upgrade to 0.9 first");
+    assert_eq!(refusal(|details| details.feature_level = 10), None);
+    server.wait_for_log("upgrade to 0.10 first");
 }
 
 /// Why `server` refuses a call to an internal route, on a link from `caller`.
@@ -87,13 +71,13 @@ fn a_client_agent_is_refused_before_its_node_is_registered() {
             LinkBody::streamed(body),
         )
     };
-    assert_too_old(attach("0.8.0"), "client agent \"old\" runs curia 0.8");
+    assert_too_old(attach("0.9.0"), "client agent \"old\" runs curia 0.9");
     assert_too_old(attach(""), "does not name its version");
     assert_eq!(
         server.document("/v1/catalog/node/old").unwrap(),
         json!(null)
     );
-    assert_eq!(attach("0.9.0"), None);
+    assert_eq!(attach("0.10.0"), None);
 }
 
 #[test]
@@ -118,6 +102,6 @@ fn a_server_of_another_datacenter_is_refused() {
             Bytes::from(report.to_string()).into(),
         )
     };
-    assert_too_old(probe("0.8.0"), "server far.dc2 runs curia 0.8");
-    assert_eq!(probe("0.9.0"), None);
+    assert_too_old(probe("0.9.0"), "server far.dc2 runs curia 0.9");
+    assert_eq!(probe("0.10.0"), None);
 }

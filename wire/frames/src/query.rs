@@ -100,7 +100,7 @@ pub enum QueryBody {
         prefix: Bytes,
         /// Where the watch starts.
         from: WatchFrom,
-        /// Only the key that equals `prefix`. Release 0.9 ignores it.
+        /// Only the key that equals `prefix`.
         exact: bool,
         /// Asks for the part of a prefix that lies in the frame's shard. Without it, a prefix that spans shards is
         /// refused, so that no client takes a part for the whole.

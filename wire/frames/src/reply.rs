@@ -213,7 +213,7 @@ pub enum ReplyBody {
         ok: bool,
         /// Raft index of the write.
         index: Index,
-        /// The key's modify index if a put has changed nothing, and otherwise 0. Release 0.9 always gives 0.
+        /// The key's modify index if a put has changed nothing, and otherwise 0.
         kept_index: Index,
     },
     /// Rows of a get (0 or 1) or a list.
@@ -535,7 +535,7 @@ impl Failure {
         let message = codec::text("message", failed.message(), limits::MESSAGE_BYTES_MAX)?;
         Ok(Self {
             kind,
-            refusal: RefusalCode::received(kind, failed.refusal(), &message),
+            refusal: RefusalCode::received(kind, failed.refusal()),
             message,
             leader: codec::text("leader", failed.leader(), limits::ADDRESS_BYTES_MAX)?,
             retry_after_ms: failed.retry_after_ms(),

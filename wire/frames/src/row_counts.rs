@@ -55,7 +55,7 @@ impl RowCounts {
         }
     }
 
-    /// Whether it has no operation, as in a reply of release 0.9.
+    /// Whether it has no operation, as in a result with errors.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

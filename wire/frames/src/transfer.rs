@@ -61,7 +61,7 @@ pub struct EntriesFetch {
     /// The requester's commit index: the lost entries up to it are committed, so any server's committed
     /// entries match them. 0 from servers that do not send it.
     pub commit: Index,
-    /// The voters that run are too few to elect a leader, so a follower serves its tail too. Release 0.9 ignores it.
+    /// The voters that run are too few to elect a leader, so a follower serves its tail too.
     pub leaderless: bool,
 }
 

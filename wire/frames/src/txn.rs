@@ -65,7 +65,7 @@ impl TxnVerb {
         Self::CheckNotExists,
     ];
 
-    /// The verbs with [`TxnArgs`], numbered in this order after [`Self::READING`]. Release 0.9 refuses them.
+    /// The verbs with [`TxnArgs`], numbered in this order after [`Self::READING`].
     pub const WITH_ARGS: [Self; 6] = [
         Self::SetTtl,
         Self::CasTtl,
@@ -444,7 +444,7 @@ fn build_op(builder: &mut Builder, op: &TxnOp<'_>) -> WIPOffset<fb::KvCommand<'s
 #[repr(u8)]
 #[non_exhaustive]
 pub enum TxnErrorCode {
-    /// Any other cause, a code of a later release, and every error from release 0.9.
+    /// Any other cause, or a code of a later release.
     #[default]
     Other = 0,
     /// The condition of a check-and-set, a check, a lock or an unlock did not hold.
@@ -493,7 +493,7 @@ pub struct TxnResult {
     pub rows: Vec<KvRow>,
     /// Every operation that failed.
     pub errors: Vec<TxnError>,
-    /// How many of the rows each operation has. Empty if there are errors, and from release 0.9.
+    /// How many of the rows each operation has. Empty if there are errors.
     pub row_counts: RowCounts,
 }
 

@@ -558,14 +558,13 @@ impl Run {
         let lock_index = membership::lock_index_rule(servers);
         let seed = self.seed.wrapping_add(number << 20);
         let clients = Clients::start(&stage, self.clients, seed);
-        // The previous release refuses their verbs.
-        let sequencers = (self.previous.is_none()).then(|| Sequencers::start(&stage, seed));
+        let sequencers = Sequencers::start(&stage, seed);
         let cycled = self.cycles(&stage, servers, schedule, production);
         let mut history = History {
             operations: clients.finish(),
             lock_index,
         };
-        let sequenced = sequencers.map(Sequencers::finish).unwrap_or_default();
+        let sequenced = sequencers.finish();
         let judged = cycled.and_then(|()| {
             if let Some(odd) = stage.odd().first() {
                 let what = format!("an answer that no server should give: {odd}");

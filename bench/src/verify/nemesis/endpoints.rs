@@ -22,8 +22,6 @@ pub struct Endpoint {
     pub is_client: bool,
     /// Whether it is in the secondary datacenter.
     pub is_secondary: bool,
-    /// Whether it runs the previous release.
-    pub is_previous: bool,
 }
 
 impl Endpoint {

@@ -233,13 +233,12 @@ fn shards_led(servers: &Servers, shards: u16) -> Result<Vec<u16>> {
     Ok(led)
 }
 
-/// Fails while a handover is due. A server of the previous release neither gathers leaders nor hands them over.
+/// Fails while a handover is due.
 fn check_gathered(servers: &Servers, shards: u16) -> Result<()> {
     let leader = agreed_leader(servers.agents(), |_, agent| agent.leader(PATIENCE))?;
     let led = shards_led(servers, shards)?;
-    let endpoints = servers.endpoints().get();
-    let is_done = |at: usize| at == leader || led[at] == 0 || endpoints[at].is_previous;
-    if endpoints[leader].is_previous || leader != SMALL && (0..SERVERS).all(is_done) {
+    let is_done = |at: usize| at == leader || led[at] == 0;
+    if leader != SMALL && (0..SERVERS).all(is_done) {
         return Ok(());
     }
     Err(Error::Server(format!(

@@ -156,7 +156,6 @@ impl Servers {
             starts: server.starts,
             is_client: false,
             is_secondary: false,
-            is_previous: server.is_previous,
         };
         self.endpoints
             .set_servers(self.all.iter().map(endpoint).collect());

@@ -62,7 +62,7 @@ pub struct Written {
     pub ok: bool,
     /// The write's client index.
     pub index: Index,
-    /// The key's modify index if a put has changed nothing, and otherwise 0. A leader of 0.9 always gives 0.
+    /// The key's modify index if a put has changed nothing, and otherwise 0.
     pub kept_index: Index,
 }
 

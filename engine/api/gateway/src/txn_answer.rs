@@ -75,10 +75,6 @@ impl TxnAnswer {
 
     /// Counts the rows of consecutive operations together, in groups of these sizes.
     pub fn join_row_counts(&mut self, groups: &[usize]) {
-        // A server of release 0.9 has counted nothing.
-        if self.row_counts.len() != groups.iter().sum::<usize>() {
-            return;
-        }
         let parts = std::mem::take(&mut self.row_counts);
         let mut parts = parts.iter();
         let joined = groups.iter().map(|ops| parts.by_ref().take(*ops).sum());

@@ -422,7 +422,7 @@ async fn answer<G: Gateway>(
         }
         let op = kv::single_key::op_of(context, request.parts, &route);
         if op.is_none() && matches!(route, Route::Kv(_)) && method != Method::GET {
-            // A server of 0.9 would ignore them.
+            // A server of 0.10 would ignore some of them.
             kv::post::refuse_its_parameters(method, &Params::parse(request.parts.uri.query())?)?;
         }
         return Box::pin(forward::relay(request, request.parts, body, servers, op)).await;

@@ -63,7 +63,7 @@ pub struct KvResult<Row> {
 pub enum KvOutcome<Row> {
     /// `false` for a cas, acquire or release that did not take effect.
     Written(bool),
-    /// A put that took effect, with the key's modify index. A client agent of 0.9 gets `Written(true)` instead.
+    /// A put that took effect, with the key's modify index.
     Stored(Index),
     /// The result of a read.
     Read {

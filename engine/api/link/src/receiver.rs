@@ -15,7 +15,7 @@ use wire::{Failure, FailureKind};
 use super::{
     body::LinkBody,
     compact::{
-        FETCH_ROUTE, OPEN_ROUTE, TAKES_KV, TAKES_STORED,
+        FETCH_ROUTE, OPEN_ROUTE, TAKES_KV,
         server::{KvHandler, Server},
     },
     handler::{Awaited, Handler, RequestBody, is_cancellable},
@@ -60,7 +60,7 @@ fn answer(
         return Box::pin(ready(Response::default()));
     }
     if route == Some(OPEN_ROUTE) {
-        let server = Rc::new(Server::new(request.headers().contains_key(TAKES_STORED)));
+        let server = Rc::new(Server::default());
         return Box::pin(ready(match compact.set(Rc::clone(&server)) {
             Ok(()) => {
                 let requests = LinkBody::of(request.into_body());

@@ -188,7 +188,7 @@ async fn result_of(response: Response<LinkBody>) -> Result<LinkBody, Failure> {
     let number = header.and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
     let message = body.whole(limits::REPLY_BYTES_MAX).await.map_err(lost)?;
     let message = String::from_utf8_lossy(&message);
-    let refusal = RefusalCode::received(kind, number.unwrap_or(0), &message);
+    let refusal = RefusalCode::received(kind, number.unwrap_or(0));
     Err(Failure {
         refusal,
         ..Failure::new(kind, message)
@@ -212,11 +212,6 @@ mod tests {
         let received = |response| curia_runtime::executor::block_on(result_of(response)).err();
         let response = || internal_response(Err(sent.clone()));
         assert_eq!(received(response()).as_ref(), Some(&sent));
-
-        let mut without_code = response();
-        without_code.headers_mut().remove(X_CURIA_REFUSAL);
-        let refusal = received(without_code).unwrap().refusal;
-        assert_eq!(refusal, RefusalCode::TokenNotFound);
     }
 
     #[test]

@@ -239,7 +239,7 @@ impl Policy {
                  same key, or list the other key in encrypt_accept"
             }
             TlsErrorKind::NotTls => {
-                "the remote side does not speak TLS, so it has no cluster key or runs release 0.9; give it \
+                "the remote side does not speak TLS, so it has no cluster key or is older than 0.10; give it \
                  this key, or take the steps of server_port_tls"
             }
             TlsErrorKind::WrongName => {

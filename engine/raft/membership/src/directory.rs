@@ -46,8 +46,6 @@ pub struct Directory {
     sets: PeerSets,
     /// The addresses of members that have moved: at most [`wire::limits::MEMBERS_MAX`] for each shard.
     hints: BTreeMap<ServerId, String>,
-    /// The members that have reported too old a version: the process number of each, and its refusal.
-    too_old: BTreeMap<ServerId, (u64, String)>,
     generation: u64,
     /// No greeting is evidence of a newer cluster before this time, which is `u64::MAX` while there is a leader.
     hold_until_ns: u64,
@@ -114,7 +112,6 @@ impl Directory {
         let sets = || self.sets.iter().flatten();
         let is_member = |id: &ServerId| sets().any(|set| set.member(*id).is_some());
         self.hints.retain(|id, _| is_member(id));
-        self.too_old.retain(|id, _| is_member(id));
     }
 
     /// The members of all shards, the system shard's first. A server appears once per shard.
@@ -299,7 +296,7 @@ impl Directory {
                 self.own
             ));
         }
-        if let Err(why) = self.check_release(greeting) {
+        if let Err(why) = floor::check_greeting(greeting) {
             return Admission::Refuse(why);
         }
         let never_recovered = PeerSet::default();
@@ -331,33 +328,10 @@ impl Directory {
         }
     }
 
-    fn check_release(&self, greeting: &Greeting) -> Result<(), String> {
-        floor::check_greeting(greeting)?;
-        match self.too_old.get(&greeting.hello.raft_id) {
-            Some((process, why)) if *process == greeting.process() => Err(why.clone()),
-            _ => Ok(()),
-        }
-    }
-
-    /// Takes the `version` in a report of the peer that has greeted with `greeting`. If it is too old, that process is
-    /// no peer from now on. An upgrade starts another.
-    ///
-    /// # Errors
-    /// The refusal.
-    pub fn take_version(&mut self, greeting: &Greeting, version: &str) -> Result<(), String> {
-        let hello = &greeting.hello;
-        let who = format!("server {} at {}", hello.name, hello.address);
-        floor::check_version(&who, version).inspect_err(|why| {
-            (self.too_old).insert(hello.raft_id, (greeting.process(), why.clone()));
-            self.generation += 1;
-        })
-    }
-
     /// Whether the sender of an accepted greeting is still a peer.
     pub fn is_peer(&self, greeting: &Greeting) -> bool {
         let hello = &greeting.hello;
         self.address_of(hello.raft_id) == Some(&hello.address)
-            && self.check_release(greeting).is_ok()
     }
 
     /// Whether the sender of `greeting` is a member of a cluster that takes writes independently of this one.

@@ -1,18 +1,17 @@
 //! The oldest release whose agents this one works with, and the refusal of older ones.
 //!
-//! A server's greeting has only its feature level, which the oldest peer shares with some releases before it. So its first
-//! report decides too. A client agent names its version in its heartbeat stream, and a server of another datacenter in
-//! its probes.
+//! A server's greeting has the feature level of its build, whatever level it holds. A client agent names its version in
+//! its heartbeat stream, and a server of another datacenter in its probes.
 
 use crate::Greeting;
 
 /// The major and the minor version of the oldest peer.
-const RELEASE: (u32, u32) = (0, 9);
-/// The feature level that its build knows.
-const LEVEL: u32 = 9;
+const RELEASE: (u32, u32) = (0, 10);
+/// The feature level that its build knows, and no earlier one.
+const LEVEL: u32 = 10;
 
 /// The length of the shortest version, bytes. So much of any version decides [`check_version`].
-pub const VERSION_BYTES_MIN: usize = "0.9.0".len();
+pub const VERSION_BYTES_MIN: usize = "1.0.0".len();
 
 /// Refuses the agent `who` unless its `version` is that of the oldest peer, or a later one.
 ///
@@ -53,13 +52,12 @@ mod tests {
     #[test]
     fn a_version_is_compared_by_its_numbers_and_its_start_decides() {
         for (version, is_accepted) in [
-            ("0.9.0", true),
-            ("0.9.1-rc.1", true),
             ("0.10.0", true),
+            ("0.10.1-rc.1", true),
             ("0.100.0", true),
             ("1.0.0", true),
             ("10.2.0", true),
-            ("0.8.12", false),
+            ("0.9.12", false),
             ("0.1.0", false),
             ("", false),
             ("9", false),
@@ -70,7 +68,7 @@ mod tests {
             for text in [version, start] {
                 let refusal = check_version("a", text).err();
                 assert_eq!(refusal.is_none(), is_accepted, "{text}");
-                assert!(refusal.is_none_or(|why| why.ends_with("upgrade to 0.9 first")));
+                assert!(refusal.is_none_or(|why| why.ends_with("upgrade to 0.10 first")));
             }
         }
         assert_eq!(check_version("a", env!("CARGO_PKG_VERSION")), Ok(()));

@@ -33,7 +33,7 @@ pub struct Profile {
     /// Its number of logs, which is the most executors that its shards can use. Tests leave it out, to keep leaders apart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub logs: Option<u16>,
-    /// The ACL mode of its own configuration. Release 0.9 does not report it.
+    /// The ACL mode of its own configuration. The simulator leaves it out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acl_mode: Option<AclMode>,
 }
@@ -99,7 +99,7 @@ pub struct Report {
     pub peers: Option<ByteBuf>,
     /// Term and index of the sender's last entry.
     pub last: (u64, u64),
-    /// The sender's term, if it is later than that of its last entry; never up to release 0.9.
+    /// The sender's term, if it is later than that of its last entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub later_term: Option<u64>,
     /// The sender's disk.
@@ -182,9 +182,6 @@ pub struct Details {
     /// In the answer to a link: as [`Directory::second_clusters`](crate::Directory::second_clusters).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub second_clusters: Vec<String>,
-    /// The dialler of a link always sets it: without it, release 0.9 withholds results from a replayed state.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub accepts_replayed: bool,
     /// The connection asks for a client agent's certificate, and ends with the answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_request: Option<CertificateRequest>,

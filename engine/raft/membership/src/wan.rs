@@ -63,7 +63,7 @@ pub struct WanServer {
     pub id: String,
     /// Its cluster id.
     pub cluster: String,
-    /// The epoch of its peer set, which each outage recovery changes. Release 0.9 sends none.
+    /// The epoch of its peer set, which each outage recovery changes. `None` before it has one, and in an old pool file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
     /// Where other datacenters reach it.

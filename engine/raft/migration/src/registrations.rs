@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{Report, inventory::Inventory, names::named};
 
 const TAG: &str = "registrations=";
-const ADVICE: &str = "use the command of release 0.9 or later";
+const ADVICE: &str = "use the command of release 0.10 or later";
 const DIGEST_CHARS: usize = 8;
 /// Most digests in one report.
 const PART_DIGESTS_MAX: usize = 64;
@@ -188,7 +188,7 @@ impl Lists {
         if !unlisted.is_empty() {
             found.push(format!(
                 "these standbys do not list their services and checks, and are too old for this command; upgrade to \
-                 0.9 first: {}",
+                 0.10 first: {}",
                 named(unlisted)
             ));
         }
@@ -317,7 +317,7 @@ mod tests {
     #[test]
     fn a_standby_without_a_list_is_too_old() {
         let found = compare(|_| String::new(), &archive(&[]), 5);
-        assert!(found.len() == 1 && found[0].contains("upgrade to 0.9 first"));
+        assert!(found.len() == 1 && found[0].contains("upgrade to 0.10 first"));
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub const RECORD_FILE: &str = "standby.json";
 const FORMAT_VERSION: u32 = 1;
 /// How long after it was asked for a confirmation lets renewals pass. The shortest session lasts ten times as long.
 pub const CONFIRMATION_LASTS: Duration = Duration::from_secs(1);
-/// The [`Report::shortest_ttl_ms`] of every standby. Any other makes the command of release 0.9 shorten its timeout.
+/// The [`Report::shortest_ttl_ms`] of every standby. It passes renewals on, so no TTL limits the switch.
 pub const PASSES_RENEWALS: u64 = u64::MAX;
 
 /// How far a standby has come.

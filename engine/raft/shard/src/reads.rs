@@ -188,10 +188,6 @@ impl<'a> ReadContext<'a> {
         Some(prefix_part::index(self.store, prefix))
     }
 
-    fn refusal_of_part(&self, query: &Query) -> Option<Failure> {
-        spanning::refusal(query, &self.placement_of_several()?)
-    }
-
     /// `None` with one shard, so that its reads pay for one comparison only.
     #[inline]
     fn placement_of_several(&self) -> Option<wire::Placement> {

@@ -13,8 +13,8 @@ use crate::{
     legacy::upgrade,
 };
 
-/// The lowest level at which a shard serves clients: that of release 0.9. Lower levels exist only in old logs, and at
-/// the start of a new one.
+/// The lowest level at which a shard serves clients: a cluster of 0.10 may still hold it. Lower levels exist only in
+/// old logs, and at the start of a new one.
 pub const SERVING_MIN: u32 = 9;
 
 /// Why a cluster at `level`, below [`SERVING_MIN`], serves no request.

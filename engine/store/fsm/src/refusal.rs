@@ -102,44 +102,64 @@ impl From<Refusal> for Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::{Feature::*, Refusal::*, *};
+    use super::{Feature::*, Refusal::*, RefusalCode as Code, *};
 
-    /// An agent of 0.9 reads only the text, and passes only that on.
+    /// A text is part of a logged command's outcome.
     #[test]
-    fn each_refusal_keeps_its_text_which_gives_its_code() {
-        for (refusal, text) in [
+    fn each_refusal_keeps_its_text_and_its_code() {
+        for (refusal, code, text) in [
             (
                 BelowLevel(StagedRestore),
+                Code::Other,
                 "this restore needs feature level 3",
             ),
-            (BelowLevel(Replication), "replication needs feature level 3"),
-            (BelowLevel(AuthMethods), "auth methods need feature level 4"),
+            (
+                BelowLevel(Replication),
+                Code::Other,
+                "replication needs feature level 3",
+            ),
+            (
+                BelowLevel(AuthMethods),
+                Code::Other,
+                "auth methods need feature level 4",
+            ),
             (
                 BelowLevel(ShardedSessions),
+                Code::Other,
                 "sessions in several shards need feature level 4",
             ),
             (
                 BelowLevel(ClusterFacts),
+                Code::Other,
                 "this command needs feature level 4",
             ),
             (
                 LoginOutdated,
+                Code::LoginOutdated,
                 "auth methods or binding rules changed during the login; try again",
             ),
-            (NoAuthMethod, "Cannot find auth method to delete"),
+            (
+                NoAuthMethod,
+                Code::NoAuthMethod,
+                "Cannot find auth method to delete",
+            ),
             (
                 BootstrapClosed(7),
+                Code::BootstrapClosed,
                 "ACL bootstrap no longer allowed (reset index: 7)",
             ),
-            (InvalidSession("\"x\"".into()), "invalid session \"x\""),
-            (MissingNode, "Missing node registration"),
-            (Other("why".into()), "why"),
+            (
+                InvalidSession("\"x\"".into()),
+                Code::InvalidSession,
+                "invalid session \"x\"",
+            ),
+            (MissingNode, Code::MissingNode, "Missing node registration"),
+            (Other("why".into()), Code::Other, "why"),
         ] {
             let failure = Failure::from(refusal);
             assert_eq!(failure.kind, FailureKind::Refused);
             assert_eq!(failure.message, text);
-            let without_code = RefusalCode::received(failure.kind, 0, text);
-            assert_eq!(failure.refusal, without_code, "{text}");
+            assert_eq!(failure.refusal, code, "{text}");
         }
     }
 }

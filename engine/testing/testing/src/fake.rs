@@ -167,7 +167,7 @@ impl Default for State {
                 server_address: "127.0.0.2:8300".into(),
                 node_meta: BTreeMap::new(),
                 http_address: "127.0.0.2:8500".into(),
-                version: "0.9.0".into(),
+                version: "0.10.0".into(),
                 revision: "abc123".into(),
                 shards: 1,
                 executors: 2,
@@ -319,7 +319,7 @@ impl State {
         });
     }
 
-    fn watched(&self, prefix: &[u8], from: WatchFrom) -> KvChanges {
+    fn watched(&self, prefix: &[u8], exact: bool, from: WatchFrom) -> KvChanges {
         let mut found = KvChanges {
             origin: ORIGIN,
             next: Cursor::behind(Index(self.index)),
@@ -333,6 +333,7 @@ impl State {
                 .changes
                 .iter()
                 .filter(|change| change.at > after && change.row.key.starts_with(prefix))
+                .filter(|change| !exact || change.row.key == prefix)
                 .filter(|_| !found.gone);
             found.changes = changes.by_ref().take(self.changes_max).cloned().collect();
             if changes.next().is_some() {
@@ -349,9 +350,10 @@ impl State {
             QueryBody::KvWatch {
                 prefix,
                 from: from @ WatchFrom::Cursor(_),
+                exact,
                 ..
             } => {
-                let found = self.watched(prefix, *from);
+                let found = self.watched(prefix, *exact, *from);
                 found.gone || !found.changes.is_empty() || self.watch_failure.is_some()
             }
             QueryBody::KvWatch { .. } => self.index >= query.min_index.0,
@@ -436,9 +438,21 @@ impl State {
             QueryBody::Status => (self.index, Found::Status),
             QueryBody::Txn(_) => (self.index, Found::Txn),
             QueryBody::Record(_) => (self.index, Found::Document),
-            QueryBody::KvWatch { prefix, from, .. } => match from {
-                WatchFrom::Rows => (self.index, Found::Rows(below(prefix))),
-                from => (self.index, Found::Changes(self.watched(prefix, *from))),
+            QueryBody::KvWatch {
+                prefix,
+                from,
+                exact,
+                ..
+            } => match from {
+                WatchFrom::Rows => {
+                    let mut rows = below(prefix);
+                    rows.retain(|row| !exact || row.key == *prefix);
+                    (self.index, Found::Rows(rows))
+                }
+                from => (
+                    self.index,
+                    Found::Changes(self.watched(prefix, *exact, *from)),
+                ),
             },
         }
     }

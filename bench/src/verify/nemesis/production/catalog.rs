@@ -24,8 +24,6 @@ pub const VIOLATION: &str = "the catalog did not converge";
 /// Longer than an agent's longest backoff, and shorter than the interval of its full syncs, which would hide a
 /// forgotten change.
 const CONVERGE_MAX: Duration = Duration::from_secs(40);
-/// With the previous release, which may need a full sync after a restore.
-const CONVERGE_PREVIOUS_MAX: Duration = Duration::from_secs(130);
 const PACE: Duration = Duration::from_millis(200);
 /// Services that a worker keeps on its agent at most.
 const SERVICES_MAX: usize = 4;
@@ -102,11 +100,7 @@ pub fn wait_converged(
     fleet: &mut Fleet,
     acknowledged: &[Acknowledged],
 ) -> Result<u64> {
-    let patience = match servers.previous() {
-        Some(_) => CONVERGE_PREVIOUS_MAX,
-        None => CONVERGE_MAX,
-    };
-    let converged = servers.wait(VIOLATION, patience, |servers| {
+    let converged = servers.wait(VIOLATION, CONVERGE_MAX, |servers| {
         // The comparison takes many requests.
         std::thread::sleep(PACE);
         let members = |is_secondary, is_client| {

@@ -106,9 +106,8 @@ impl Fleet {
                 starts: 0,
                 is_client: at >= SECONDARY_SERVERS,
                 is_secondary: at <= SECONDARY_SERVERS,
-                is_previous: servers.previous().is_some() && at == NAMES.len() - 1,
             };
-            let previous = servers.previous().filter(|_| endpoint.is_previous);
+            let previous = servers.previous().filter(|_| at == NAMES.len() - 1);
             let binary = previous.unwrap_or(&servers.binary);
             let mut agent = Agent::new(binary, home, name, ip(at).into(), Vec::new());
             agent.env.extend_from_slice(&servers.env);

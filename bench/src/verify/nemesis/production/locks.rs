@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{restores::Restore, workers::Workers};
+use super::workers::Workers;
 use crate::{
     Error, Result,
     verify::nemesis::{
@@ -116,13 +116,9 @@ impl Session {
     }
 }
 
-/// Checks the holds that do not touch one of the `exempt` restores. Returns how often a lock changed its holder.
-pub fn verify(mut holds: Vec<Hold>, exempt: &[Restore]) -> Result<u64> {
-    holds.retain(|Hold { period, .. }| {
-        let touches =
-            |it: &Restore| period.start < it.restored.end && it.restored.start < period.end;
-        !period.is_empty() && !exempt.iter().any(touches)
-    });
+/// Checks that no two sessions hold a key at once. Returns how often a lock changed its holder.
+pub fn verify(mut holds: Vec<Hold>) -> Result<u64> {
+    holds.retain(|hold| !hold.period.is_empty());
     holds.sort_by_key(|hold| (hold.key, hold.period.start));
     let mut handovers = 0;
     // The holds of one session never overlap, so any overlap shows between neighbours.
@@ -157,16 +153,11 @@ mod tests {
             session: session.into(),
             period: at(from)..at(to),
         };
-        let judged = |next, exempt| verify(vec![next, hold("a", "1", 10, 20)], exempt).ok();
-        assert_eq!(judged(hold("a", "2", 20, 30), &[]), Some(1));
-        assert_eq!(judged(hold("a", "2", 19, 30), &[]), None);
-        assert_eq!(judged(hold("b", "2", 19, 30), &[]), Some(0));
+        let judged = |next| verify(vec![next, hold("a", "1", 10, 20)]).ok();
+        assert_eq!(judged(hold("a", "2", 20, 30)), Some(1));
+        assert_eq!(judged(hold("a", "2", 19, 30)), None);
+        assert_eq!(judged(hold("b", "2", 19, 30)), Some(0));
         // Its answer came after the lock-delay.
-        assert_eq!(judged(hold("a", "2", 19, 5), &[]), Some(0));
-        let restores = [Restore {
-            saved: at(0)..at(1),
-            restored: at(15)..at(16),
-        }];
-        assert_eq!(judged(hold("a", "2", 19, 30), &restores), Some(0));
+        assert_eq!(judged(hold("a", "2", 19, 5)), Some(0));
     }
 }

@@ -133,17 +133,12 @@ impl Production {
         let mut restores = Vec::new();
         if self.restores {
             let registrars = Registrars::start(&servers.endpoints(), !round.seed);
-            // Below feature level 4, a restore in a secondary ends its replication until an operator confirms.
-            let secondary = (servers.previous().is_none()).then(|| self.fleet.secondary_server());
-            let of_secondary = secondary.map(|at| Archive::save(servers, Some(at)));
-            let of_secondary = of_secondary.transpose()?;
+            let of_secondary = Archive::save(servers, Some(self.fleet.secondary_server()))?;
             // Sessions outlast this one, and few outlast the one from among the faults.
             let recent = Archive::save(servers, None)?;
             sleep(AROUND_RESTORE);
-            if let Some(archive) = of_secondary {
-                archive.restore(servers)?;
-                self.checked.restores += 1;
-            }
+            of_secondary.restore(servers)?;
+            self.checked.restores += 1;
             for archive in [Some(recent), round.archive].into_iter().flatten() {
                 restores.push(archive.restore_with_faults(servers, schedule, &mut self.dice)?);
                 self.checked.restores += 1;
@@ -152,13 +147,7 @@ impl Production {
             self.check_catalog(servers, registrars)?;
         }
         let (holds, (issued, uses)) = (round.lockers.finish(), round.revocations.finish());
-        // Below feature level 4, a restore gives a lock to the archive's holder at once.
-        let exempt = if servers.previous().is_some() {
-            &restores[..]
-        } else {
-            &[]
-        };
-        self.checked.lock_handovers += locks::verify(holds, exempt)?;
+        self.checked.lock_handovers += locks::verify(holds)?;
         self.checked.revoked_uses += tokens::verify(&issued, &uses, &restores)?;
         tokens::wait_for_replication(servers, &self.fleet)
     }

@@ -149,11 +149,7 @@ fn is_not_found(status: u16, body: &[u8]) -> bool {
 
 /// `None` unless one process has accepted or refused the token.
 fn use_token(endpoints: &Endpoints, at: usize, issued: &Issued, dice: &mut Dice) -> Option<Use> {
-    let agent = endpoints
-        .get()
-        .get(at)
-        .filter(|it| !it.is_previous)?
-        .clone();
+    let agent = endpoints.get().get(at)?.clone();
     let newest = issued.get().len().checked_sub(1)?;
     let choice = if dice.once_in(4) {
         newest + 1

@@ -135,12 +135,10 @@ impl Workload {
         };
         let connect = |bind: Option<Ipv4Addr>, number: usize| {
             let mut config = Config::new(&addresses);
-            if let Some(fleet) = fleet {
+            if fleet.is_some() {
                 let agent = format!("{}:{HTTP_PORT}", agents[number % agents.len()]);
                 config = Config::agent(&agent).map_err(|error| failed("connect", &error))?;
                 config.token = RUST_CLIENT_TOKEN.into();
-                // Only an agent or a server of the previous release makes the client go to the server port.
-                config.tls = servers.previous().map(|_| fleet.tls.clone());
             }
             (config.timeout, config.bind) = (TIMEOUT, bind.map(Into::into));
             let connect = || runtime.block_on(Client::connect(config.clone()));

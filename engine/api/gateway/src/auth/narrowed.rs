@@ -209,7 +209,7 @@ impl<'a> Narrower<'a> {
             TxnVerb::Get if !self.reads_only => Err(self.denial(op.key)),
             TxnVerb::Get | TxnVerb::GetOrEmpty => Ok(Some(Vec::new())),
             _ if self.has_ranges => self.narrow_range(op),
-            // A server of release 0.9 knows no ranges, so only the result is filtered.
+            // A cluster that holds its feature level may lack ranges, so only the result is filtered.
             _ => Ok(Some(vec![KvOp::from(&op)])),
         }
     }

@@ -102,7 +102,6 @@ impl AuthorizedRead {
                 if *from == WatchFrom::Rows && !*exact {
                     marks = ListingMarks::of(principal, prefix);
                 }
-                // Also for an exact key, because a leader of release 0.9 answers for the prefix.
                 match principal.may_read_prefix(prefix) {
                     true => Shown::Whole,
                     false => Shown::Keys(0),

@@ -94,10 +94,10 @@ fn agent_self_has_the_fields_that_client_libraries_read() {
     assert_eq!(this["Stats"]["raft"]["num_peers"], "1");
     assert_eq!(this["Stats"]["raft"]["last_log_index"], "43");
     assert_eq!(this["Stats"]["raft"]["last_snapshot_index"], "7");
-    assert_eq!(this["Stats"]["build"]["curia"], "0.9.0");
+    assert_eq!(this["Stats"]["build"]["curia"], "0.10.0");
     assert_eq!(
         server.get("/v1/agent/version").text(),
-        r#"{"SHA":"abc123","BuildDate":"1970-01-01T00:00:01Z","HumanVersion":"1.21.0","FIPS":"","Curia":"0.9.0"}"#
+        r#"{"SHA":"abc123","BuildDate":"1970-01-01T00:00:01Z","HumanVersion":"1.21.0","FIPS":"","Curia":"0.10.0"}"#
     );
 }
 

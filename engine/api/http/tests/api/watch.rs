@@ -327,7 +327,6 @@ fn changes_of_several_answers_form_one_stream() {
     assert_eq!(next(&mut rows).name, "synced");
 }
 
-/// The fake, like release 0.9, answers for an exact key as for a prefix.
 #[test]
 fn the_last_change_of_an_index_is_marked_wherever_an_answer_ends() {
     let server = lively();

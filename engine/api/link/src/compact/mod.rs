@@ -27,7 +27,7 @@ pub(crate) const OPEN_ROUTE: &str = "compact";
 pub(crate) const FETCH_ROUTE: &str = "compact/";
 /// In the response that opens the stream: the server takes `KV_REQUEST` frames. Tests compare it with one that does not.
 pub(crate) const TAKES_KV: HeaderName = HeaderName::from_static("x-curia-kv-frames");
-/// In the request that opens the stream: the dialler takes results with a modify index. Release 0.9 does not.
+/// In the request that opens the stream: asks a server of 0.10 for results with a modify index. Later ones always send it.
 pub(crate) const TAKES_STORED: HeaderName = HeaderName::from_static("x-curia-kv-stored");
 
 /// Requests in flight on one compact stream, with those whose responses are held.

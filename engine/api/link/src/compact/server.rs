@@ -25,7 +25,7 @@ use super::{
     repeats::Sent,
 };
 use crate::{
-    Broken, KvOutcome, KvRequest, KvResult, LinkBody,
+    Broken, KvRequest, KvResult, LinkBody,
     handler::{Awaited, Handler, RequestBody, is_cancellable},
 };
 
@@ -52,18 +52,9 @@ pub(crate) struct Server {
     bodies: RefCell<Sent>,
     /// The dialler, once the stream has started.
     agent: OnceCell<Rc<Requester>>,
-    /// Whether the dialler knows [`KvOutcome::Stored`].
-    takes_stored: bool,
 }
 
 impl Server {
-    pub(crate) fn new(takes_stored: bool) -> Self {
-        Self {
-            takes_stored,
-            ..Self::default()
-        }
-    }
-
     /// Answers the requests in `body` until it ends, and returns the responses.
     pub(crate) fn start(
         self: Rc<Self>,
@@ -234,12 +225,6 @@ impl KvCall {
     #[must_use]
     pub fn try_send(&self, result: &KvResult<KvRowRef<'_>>) -> bool {
         let (server, id) = (&self.server, self.id);
-        if matches!(result.outcome, KvOutcome::Stored(_)) && !server.takes_stored {
-            return self.try_send(&KvResult {
-                outcome: KvOutcome::Written(true),
-                ..*result
-            });
-        }
         let fits = server.frame_queue.unsent_bytes() <= COMPACT_UNSENT_BYTES_MAX
             && kv_frames::result_fits(result);
         if fits && server.requests.borrow_mut().remove(&id).is_some() {
@@ -258,6 +243,7 @@ impl KvCall {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::KvOutcome;
 
     #[test]
     fn a_caller_that_breaks_a_limit_is_refused() {

@@ -16,7 +16,7 @@
 //! in `engine/api/registry/golden/agent`. A later format has another version number, and the error for such a
 //! file names it.
 //!
-//! Release 0.9 writes the definition of a UDP, H2PING or remote alias check to `"Definition"`, which takes precedence.
+//! A file of release 0.9 has the definition of a UDP, H2PING or remote alias check in `"Definition"`, which takes precedence.
 //!
 //! Only registrations by clients are persisted. Configuration files are applied at each start, before these
 //! files are read, so what clients added to a configured service (a check, maintenance, a status) finds that

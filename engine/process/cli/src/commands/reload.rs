@@ -54,7 +54,7 @@ fn by_signal(pid: i32, config_dirs: &[PathBuf]) -> Result<(), CliError> {
         return Err(unknown(why));
     };
     let file = data_dir.join(RESULT_FILE);
-    // Neither a standby nor an agent that still runs release 0.9 has this file, or records a result.
+    // A standby lacks this file, and records no result.
     let records_result = data_dir.join(MODE_FILE).try_exists();
     let before = fs::read_to_string(&file).ok();
     signal()?;

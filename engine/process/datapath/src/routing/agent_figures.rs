@@ -43,7 +43,7 @@ impl Process {
             time_ms: unix_time().as_millis() as u64,
             certificates: self.certificates(),
             memory: MemoryUse::from_gauges(|name| cache.gauge(name).unwrap_or(0)),
-            protection: Some(self.protection()),
+            protection: self.protection(),
             ignored_settings: self.ignored_settings(),
             refused_registrations: cache.meter().meters().refused_registrations(),
             ..cache.recent().figures(self.refusals())

@@ -406,11 +406,6 @@ impl Router {
             let response = event_loop.call(shard, Request::Write(command)).await;
             return response.into_written();
         }
-        if command.class() == CommandClass::KvTxn
-            && let Some(failure) = self.above_level(&command)
-        {
-            return Attempt::Settled(Err(failure));
-        }
         match self
             .forward(FrameKind::Propose, shard, command.into_bytes())
             .await
@@ -418,17 +413,6 @@ impl Router {
             Some(pieces) => written(pieces).await,
             None => Attempt::Again,
         }
-    }
-
-    /// The refusal of a command that needs a higher feature level. A leader of 0.9 would only call it malformed.
-    #[inline(never)]
-    fn above_level(&self, command: &ClassifiedCommand) -> Option<Failure> {
-        let level = self.feature_level();
-        if level >= curia_fsm::FEATURE_LEVEL || self.awaits_level() || self.is_behind() {
-            return None;
-        }
-        let feature = command.feature().filter(|feature| !feature.is_on(level))?;
-        Some(curia_shard::needs_level(feature, level))
     }
 
     /// Whether a read goes to this server's replica first. A follower that cannot answer in time refuses, and the read is

@@ -345,7 +345,7 @@ impl Upstream {
         Ok(Written::new(true, synced_index(&index)?))
     }
 
-    /// Whether this agent's node has a session. A server of release 0.9 refuses the question.
+    /// Whether this agent's node has a session.
     pub async fn has_sessions(&self, node: &str) -> Result<bool, Failure> {
         let node = node.to_owned();
         let query = Query {

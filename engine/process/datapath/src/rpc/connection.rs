@@ -39,9 +39,7 @@ use super::{
     lost_leader::check_leader,
 };
 use crate::{
-    reply::forwarded::over_bounds,
-    routing::router::Router,
-    transport::{greeter::SharedDirectory, peers::REMOVAL_GRACE},
+    reply::forwarded::over_bounds, routing::router::Router, transport::peers::REMOVAL_GRACE,
 };
 
 /// Frames that are read from one client before other tasks run. Otherwise many pipelining clients would delay
@@ -184,7 +182,7 @@ impl RpcListener {
                     {
                         shards.push(frame.shard);
                     }
-                    peer_frame(router, directory, theirs, frame)?;
+                    peer_frame(router, theirs, frame)?;
                 }
                 _ => {}
             }
@@ -244,12 +242,7 @@ fn asks_for_status(frame: &Frame) -> bool {
         )
 }
 
-fn peer_frame(
-    router: &Router,
-    directory: &SharedDirectory,
-    theirs: &Greeting,
-    frame: Frame,
-) -> Result<(), End> {
+fn peer_frame(router: &Router, theirs: &Greeting, frame: Frame) -> Result<(), End> {
     let from = theirs.hello.raft_id;
     let shard = frame.shard;
     match frame.kind {
@@ -269,16 +262,7 @@ fn peer_frame(
             router.on_first(move |router| router.client_agents().receive(from, message));
         }
         kind => match Transfer::from_frame(&frame)? {
-            Some(transfer) => {
-                if let Transfer::Report(report) = &transfer
-                    && let Some(profile) = &report.profile
-                {
-                    let taken = directory
-                        .with(|directory| directory.take_version(theirs, &profile.version));
-                    taken.map_err(End::Refused)?;
-                }
-                router.to_shard(shard, transfer.into_event(from, shard));
-            }
+            Some(transfer) => router.to_shard(shard, transfer.into_event(from, shard)),
             None if kind == FrameKind::Event => {
                 router.on_first(move |router| router.user_event(&frame.blob));
             }

@@ -57,7 +57,6 @@ pub async fn dial_with_patience(
         },
         details: Some(Details {
             link: Some(own),
-            accepts_replayed: true,
             ..Details::default()
         }),
     };

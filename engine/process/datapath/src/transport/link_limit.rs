@@ -1,6 +1,6 @@
 //! Decides how many links a server takes: as many as its memory and its file descriptors allow.
 //!
-//! A fleet that fits release 0.9 must fit this one: [`OVERDRAWN_LINKS_MAX`] links, if each has room for
+//! A fleet that fits release 0.10 must fit this one: [`OVERDRAWN_LINKS_MAX`] links, if each has room for
 //! [`CONNECTION_BYTES`]. So the rest of those links' memory is an overdraft.
 
 use curia_budget::{Budget, Kind};

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_backoff_policy_has_its_name_of_release_0_9_in_the_news() {
+    fn the_backoff_policy_has_its_name_of_release_0_10_in_the_news() {
         let line = br#"{"Cluster":{"allowance":{"pause_s":5,"after_s":8,"is_provisional":false}}}"#;
         let news = ClusterNews {
             backoff_policy: BackoffPolicy::of(10_000, FAILED_AFTER),

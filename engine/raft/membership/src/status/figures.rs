@@ -176,8 +176,8 @@ pub struct Figures {
     pub executors: Executors,
     /// By shard: the recent rate at which it applies changes of keys. Empty just after its start.
     pub key_changes_per_s: Vec<u64>,
-    /// `None` from release 0.9.
-    pub protection: Option<Protection>,
+    /// What it leaves unprotected.
+    pub protection: Protection,
     /// What its shards wait for before they take part.
     pub waits: Vec<Wait>,
 }

@@ -10,8 +10,7 @@ use super::{
 impl Status {
     /// Shows the insecure settings of an agent.
     pub(super) fn add_insecure(&mut self, agent: &str, figures: &Figures) {
-        let settings = figures.protection.iter();
-        for setting in settings.flat_map(|protection| &protection.insecure_settings) {
+        for setting in &figures.protection.insecure_settings {
             match self.insecure.iter_mut().find(|row| row.setting == *setting) {
                 Some(row) => {
                     row.agents.push(agent.to_owned());
@@ -30,13 +29,7 @@ impl Cluster<'_> {
     /// While a server is between the steps of `server_port_tls`, names the agents that hold up the next one.
     pub(super) fn unfinished_steps(&self) -> Option<Problem> {
         let servers_at = |wanted| -> BTreeSet<&str> {
-            let is_at = |figures: &Figures| {
-                figures
-                    .protection
-                    .as_ref()
-                    .map_or(PortStep::Off, |own| own.step)
-                    == wanted
-            };
+            let is_at = |figures: &Figures| figures.protection.step == wanted;
             let members = self.members.iter();
             let members = members.filter(|member| member.figures().is_some_and(is_at));
             members.map(|member| member.name.as_str()).collect()
@@ -46,10 +39,7 @@ impl Cluster<'_> {
         if accepting.is_empty() && dialling.is_empty() {
             return None;
         }
-        let protections = || {
-            self.reports()
-                .filter_map(|figures| figures.protection.as_ref())
-        };
+        let protections = || self.reports().map(|figures| &figures.protection);
         let callers = protections().flat_map(|protection| &protection.provisional_callers);
         let mut unprotected = accepting;
         unprotected.extend(callers.map(String::as_str));

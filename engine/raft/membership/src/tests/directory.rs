@@ -106,7 +106,7 @@ fn refusals_name_their_cause() {
 
 fn assert_too_old(admission: Admission) {
     let is_told =
-        |why: &str| why.starts_with("server b at ") && why.contains("upgrade to 0.9 first");
+        |why: &str| why.starts_with("server b at ") && why.contains("upgrade to 0.10 first");
     assert!(
         matches!(&admission, Admission::Refuse(why) if is_told(why)),
         "{admission:?}"
@@ -118,28 +118,12 @@ fn a_member_that_greets_with_a_lower_level_than_the_oldest_peer_is_refused() {
     let set = peers("a; b");
     let mut a = directory("a", 1, &set);
     let mut b = greeting("b", 2, &set);
-    b.details.as_mut().unwrap().feature_level = 9;
+    b.details.as_mut().unwrap().feature_level = 10;
     assert_eq!(a.take_greeting(&b), Admission::Accept);
-    b.details.as_mut().unwrap().feature_level = 8;
+    b.details.as_mut().unwrap().feature_level = 9;
     assert_too_old(a.take_greeting(&b));
     b.details = None;
     assert_too_old(a.take_greeting(&b));
-}
-
-#[test]
-fn a_member_that_reports_too_old_a_version_is_refused_until_it_restarts() {
-    let set = peers("a; b");
-    let mut a = directory("a", 1, &set);
-    let b = greeting("b", 2, &set);
-    assert_eq!(a.take_version(&b, "0.9.0"), Ok(()));
-    assert!(a.is_peer(&b));
-    let generation = a.generation();
-    assert!(a.take_version(&b, "0.8.0").is_err());
-    assert!(!a.is_peer(&b) && a.generation() > generation);
-    assert_too_old(a.take_greeting(&b));
-    let upgraded = greeting("b", 3, &set);
-    assert_eq!(a.take_greeting(&upgraded), Admission::Accept);
-    assert!(a.is_peer(&upgraded));
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn report(datacenter: &str, port: u16, alive: &[(&str, u16)]) -> WanReport {
             epoch: Some(0),
             address: at(port),
             primary: "dc1".to_owned(),
-            version: "0.9.0".to_owned(),
+            version: "0.10.0".to_owned(),
             acls: false,
         },
         peers: (0..100).map(|port| format!("s{port}")).collect(),
@@ -113,9 +113,9 @@ fn a_recovery_gets_the_requests_only_when_the_servers_that_it_left_out_are_silen
     assert_eq!(answer(&mut pool, recovered), Ok(true));
     assert!(answer(&mut pool, report("dc2", 21, &[])).is_err());
 
-    let mut of_release_0_9 = report("dc2", 23, &[]);
-    of_release_0_9.server.epoch = None;
-    assert_eq!(answer(&mut pool, of_release_0_9), Ok(true));
+    let mut without_epoch = report("dc2", 23, &[]);
+    without_epoch.server.epoch = None;
+    assert_eq!(answer(&mut pool, without_epoch), Ok(true));
 }
 
 #[test]
@@ -164,10 +164,10 @@ fn datacenters_servers_and_hints_are_bounded() {
 fn a_server_that_answers_with_too_old_a_version_is_no_member() {
     let mut pool = WanPool::new(name("dc1", 1), Vec::new());
     let mut theirs = report("dc2", 2, &[]);
-    theirs.server.version = "0.8.0".to_owned();
+    theirs.server.version = "0.9.0".to_owned();
     let why = answer(&mut pool, theirs).unwrap_err();
     assert!(
-        why.contains("s2.dc2") && why.contains("upgrade to 0.9 first"),
+        why.contains("s2.dc2") && why.contains("upgrade to 0.10 first"),
         "{why}"
     );
     assert_eq!(pool.route("dc2"), Err(NoRoute::Unknown));

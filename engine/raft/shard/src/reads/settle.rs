@@ -110,10 +110,6 @@ fn answer_now(
     proof: Proof,
     effects: &mut Effects,
 ) -> u64 {
-    if let Some(failure) = read_context.refusal_of_part(&asked.query) {
-        effects.fail(asked.ticket, failure);
-        return 1;
-    }
     let before = curia_query::work::spent();
     let units = match evaluate(&asked.query, asked.record.take(), read_context) {
         Ok(answer) => {

@@ -30,7 +30,7 @@ fn read(body: QueryBody) -> Request {
     })
 }
 
-/// Three servers at the level below, which the last one holds as a server of release 0.9 can.
+/// Three servers at the level below, as with old data before the raise. The last one holds it there.
 fn held() -> World {
     let mut world = World::new(5, 3, 0, u64::MAX);
     let level = SERVING_MIN - 1;

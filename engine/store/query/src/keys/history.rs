@@ -64,8 +64,7 @@ pub struct KeyChange {
     pub row: Option<Version>,
     /// Of a recursive delete: how much of the key its prefix is, bytes.
     pub prefix_bytes: Option<usize>,
-    /// Whether it is a deletion by the key's TTL. Release 0.9 lacks it.
-    #[serde(default)]
+    /// Whether it is a deletion by the key's TTL.
     pub expired: bool,
 }
 

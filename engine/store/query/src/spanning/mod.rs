@@ -16,7 +16,7 @@ use bytes::Bytes;
 pub use merge::{Merge, Named};
 pub use position::{Position, PositionQuery, start_raises};
 pub use rounds::{Call, Next, Part, Rounds, Until};
-use wire::{Failure, FailureKind, Index, Placement, Query, QueryBody};
+use wire::{Placement, QueryBody};
 
 /// The prefix of a listing that needs all shards; `None` for any other query.
 #[inline]
@@ -46,17 +46,4 @@ pub fn probe(prefix: Bytes) -> QueryBody {
         start_after: Bytes::new(),
         limit: 1,
     }
-}
-
-/// Why a shard does not answer its part of a listing; `None` if it does, or for another query.
-///
-/// A server of release 0.9 that has not yet applied the level of the watermark adds up the parts, and names no
-/// `min_index`. It gets `Refused`, and starts again with the watermark. So no sum has a part from after that level.
-#[inline]
-pub fn refusal(query: &Query, placement: &Placement) -> Option<Failure> {
-    prefix_of(&query.body, placement)?;
-    (query.min_index == Index(0)).then(|| {
-        let why = "the index of a listing across shards is no longer a sum; ask an upgraded server";
-        Failure::new(FailureKind::Refused, why)
-    })
 }

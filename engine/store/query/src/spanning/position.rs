@@ -25,7 +25,7 @@ pub struct Position {
     pub applied: u64,
     /// The part for the empty prefix, which no other part exceeds.
     pub greatest_part: u64,
-    /// Whether the shard has the level of the watermark. Only a server of release 0.9 answers without it.
+    /// Always true. A server of 0.10 starts no watermark without it.
     pub has_level: bool,
     /// [`watermark::start`].
     pub start: Option<u64>,
@@ -81,11 +81,7 @@ impl Position {
 }
 
 /// The commands that start the watermark above every sum that a listing has reported, given all shards' positions.
-/// There are none until all shards have the level, because only then no greater sum can [follow](super::refusal).
 pub fn start_raises(positions: &[Position]) -> Vec<(ShardId, IndexRaise)> {
-    if !positions.iter().all(|it| it.has_level) {
-        return Vec::new();
-    }
     let parts = positions.iter().map(|it| it.greatest_part);
     // The part of a shard that has started contains the sum already.
     let started = positions.iter().filter_map(|it| it.start).max();

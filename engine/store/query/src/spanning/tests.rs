@@ -5,7 +5,7 @@ use curia_fsm::{
     records::RecordOp,
     restore::{RestoreStep, piecewise::StagedStep},
 };
-use wire::{Command, KvCommand, KvVerb, ReadMode, Term, Wait};
+use wire::{Command, Index, KvCommand, KvVerb, Query, ReadMode, Term, Wait};
 
 use super::{
     rounds::{RAISE_WAIT_MS_MAX, STALE_RAISE_WAIT_MS_MAX},
@@ -100,7 +100,9 @@ impl Cluster {
             }
             let Some(query) = query else { continue };
             let fsm = &self.shards[usize::from(shard.0)];
-            assert_eq!(refusal(&query, &Placement::new(3)), None);
+            // A server of 0.10 refuses a part without a `min_index`.
+            let is_part = prefix_of(&query.body, &Placement::new(3)).is_some();
+            assert!(!is_part || query.min_index > Index(0));
             let (applied, index) = (
                 fsm.client_index(fsm.applied().0),
                 prefix_part::index(fsm.store(), b"a"),
@@ -263,10 +265,4 @@ fn the_watermark_starts_above_the_last_sum_of_an_old_directory() {
     cluster.apply(0, raises[0].1.encode());
     assert_eq!(cluster.list(), sum + 1);
     assert!((0..3).all(|shard| cluster.put(shard, "a", 1) > sum + 1));
-}
-
-#[test]
-fn the_part_of_a_sum_is_refused() {
-    let refused = refusal(&query(ReadMode::Default, 0, 0), &Placement::new(3)).unwrap();
-    assert_eq!(refused.kind, FailureKind::Refused);
 }

@@ -87,7 +87,7 @@ pub(crate) async fn answer<G: Gateway>(
     let (context, parts) = (request.context, request.parts);
     let params = Params::of(parts, Some(&context.info.datacenter), params::OF_KEYS)?
         .within(&context.limits());
-    // Before it is forwarded, because a datacenter of 0.9 would ignore them.
+    // Before it is forwarded, because a datacenter of 0.10 would ignore some of them.
     post::refuse_its_parameters(&parts.method, &params)?;
     if let Some(datacenter) = &params.dc {
         return datacenters::forward(request, body, datacenter).await;

@@ -1,7 +1,7 @@
 //! `POST /v1/kv/<key>`: puts with a TTL, changes of a TTL, counters and sequences.
 //!
-//! Consul and release 0.9 ignore unknown parameters, so they would take `PUT ?add=1` for a put of an empty value. Both
-//! refuse a `POST`. For the same reason, a `POST` refuses every parameter that does not apply to it.
+//! Consul ignores unknown parameters, so it would take `PUT ?add=1` for a put of an empty value. It
+//! refuses a `POST`. For the same reason, a `POST` refuses every parameter that does not apply to it.
 //!
 //! Each request is a transaction of one operation.
 
@@ -87,7 +87,7 @@ pub(crate) fn refuse_its_parameters(method: &Method, params: &Params<'_>) -> Res
 fn refuse_write(method: &Method, params: &Params<'_>) -> Result<(), HttpError> {
     if let Some(name) = write_of(params) {
         return Err(HttpError::bad(format!(
-            "?{name} needs the method POST, because Consul and curia 0.9 would ignore it in a {method}"
+            "?{name} needs the method POST, because Consul would ignore it in a {method}"
         )));
     }
     params.refuse_misspellings(WRITES)?;

@@ -1,6 +1,6 @@
 //! The parameters `start`, `end`, `reverse` and `count` of KV listings.
 //!
-//! Consul and release 0.9 ignore them. A response that has honoured them therefore has the header [`HONOURED`].
+//! Consul ignores them. A response that has honoured them therefore has the header [`HONOURED`].
 
 use bytes::Bytes;
 use curia_gateway::RowStream;

@@ -54,7 +54,7 @@ use crate::{
 };
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// Says that the stream marks the last change of each index, and obeys `?exact`. That of release 0.9 does neither.
+/// Says that the stream marks the last change of each index, and obeys `?exact`. Consul ignores `?watch`.
 const MARKS_LAST: HeaderName = HeaderName::from_static("x-curia-marks-last");
 /// Between the last event and the end of a stream that breaks off, which drops what is not sent yet.
 const LAST_EVENT_PAUSE: Duration = Duration::from_millis(50);
@@ -299,9 +299,7 @@ impl<G: Gateway> Feed<G> {
     /// readable.
     fn write_changes(&mut self, out: &mut RowText, mut update: Update) {
         let changes = &mut update.changes.changes;
-        changes.retain(|change| {
-            self.source.concerns(&change.row.key) && auth::may_read_change(&self.principal, change)
-        });
+        changes.retain(|change| auth::may_read_change(&self.principal, change));
         let reason = if update.changes.gone {
             GONE
         } else if self.source.spans && self.has_spanning_delete(changes) {
@@ -356,9 +354,7 @@ impl<G: Gateway> Feed<G> {
         while out.len() < ANSWER_PIECE_BYTES {
             if let Some((batch, at)) = self.batch.as_mut().filter(|(batch, at)| *at < batch.len()) {
                 let row = batch.row(*at);
-                if self.source.concerns(row.key)
-                    && self.principal.may(Resource::Key, row.key, Access::Read)
-                {
+                if self.principal.may(Resource::Key, row.key, Access::Read) {
                     sse::row(out, batch, *at);
                 }
                 *at += 1;

@@ -3,10 +3,9 @@
 use std::{ffi::OsString, sync::Arc};
 
 use clap::Args;
-use serde_json::Value;
 use wire::Placement;
 
-use super::{fail, inspect::quoted};
+use super::inspect::quoted;
 use crate::{
     client::{Client, flags::ClientFlags, load},
     error::{CliError, Context},
@@ -48,15 +47,5 @@ pub(super) fn run(flags: &KvShard) -> Result<(), CliError> {
 fn ask(flags: &ClientFlags) -> Result<Placement, CliError> {
     let client = Client::new(flags)?;
     let agent = Arc::new(client.load_agent(&flags.tls)?);
-    let placement =
-        load::placement(&agent, flags).context("Error! Cannot ask for the cluster's shards")?;
-    // Such a client agent drops the depths from the Hello that it passes on.
-    let version: Value = client.get("/v1/agent/version", &[])?.json()?;
-    let version = version["Curia"].as_str().unwrap_or_default();
-    if placement.shards() > 1 && version.starts_with("0.9.") {
-        return fail(format!(
-            "The agent runs curia {version}, which knows no depths; upgrade it, or name another in -http-addr"
-        ));
-    }
-    Ok(placement)
+    load::placement(&agent, flags).context("Error! Cannot ask for the cluster's shards")
 }

@@ -398,7 +398,7 @@ mod tests {
     #[test]
     fn a_version_is_printable_and_cut_at_version_bytes_max() {
         assert_eq!(version_in(b"\n"), "");
-        assert_eq!(version_in(b"0.9.0-rc.1\n"), "0.9.0-rc.1");
+        assert_eq!(version_in(b"0.10.0-rc.1\n"), "0.10.0-rc.1");
         assert_eq!(version_in(&[b'1'; 100]).len(), VERSION_BYTES_MAX);
     }
 }

@@ -414,15 +414,3 @@ fn a_heavy_clients_token_is_shown_only_on_request() {
         assert_eq!(json.contains("f00d"), shows);
     }
 }
-
-#[test]
-fn a_known_leader_is_read_from_the_pair_that_0_9_sends() {
-    let leader = KnownLeader {
-        term: 7,
-        raft_id: 9,
-    };
-    assert_eq!(
-        serde_json::from_str::<KnownLeader>("[7,9]").unwrap(),
-        leader
-    );
-}

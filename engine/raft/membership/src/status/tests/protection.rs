@@ -4,15 +4,12 @@ use super::*;
 use PortStep::{Accept, Dial, Off, Require};
 
 /// The message of the only problem of servers at these steps, of which the first has these callers.
-fn problem(steps: [Option<PortStep>; 3], callers: &[&str]) -> Option<String> {
+fn problem(steps: [PortStep; 3], callers: &[&str]) -> Option<String> {
     let mut members = cluster(3);
     for (member, step) in members.iter_mut().zip(steps) {
-        figures(member).protection = step.map(|step| Protection {
-            step,
-            ..Protection::default()
-        });
+        figures(member).protection.step = step;
     }
-    let first = figures(&mut members[0]).protection.as_mut().unwrap();
+    let first = &mut figures(&mut members[0]).protection;
     first.provisional_callers = callers.iter().map(|name| (*name).to_owned()).collect();
     let mut problems = assess("s0", &members, false).problems;
     assert!(problems.iter().all(|problem| problem.kind == "plain-text"));
@@ -21,46 +18,35 @@ fn problem(steps: [Option<PortStep>; 3], callers: &[&str]) -> Option<String> {
 
 #[test]
 fn the_agents_that_hold_up_the_next_step_are_named() {
-    let all = |step| [Some(step); 3];
     for (steps, callers, end) in [
         (
-            [Some(Accept), None, Some(Off)],
+            [Accept, Off, Off],
             &["s1", "web"][..],
             "not yet accepted by s1, s2",
         ),
-        (all(Accept), &["web"], "still come from s0, s1, s2, web"),
-        (
-            [Some(Dial), Some(Dial), Some(Accept)],
-            &[],
-            "still come from s2",
-        ),
-        (all(Dial), &["a.dc2"], "still come from a.dc2"),
-        (
-            [Some(Require), Some(Dial), Some(Dial)],
-            &[],
-            "still accepted by s1, s2",
-        ),
+        ([Accept; 3], &["web"], "still come from s0, s1, s2, web"),
+        ([Dial, Dial, Accept], &[], "still come from s2"),
+        ([Dial; 3], &["a.dc2"], "still come from a.dc2"),
+        ([Require, Dial, Dial], &[], "still accepted by s1, s2"),
     ] {
         let message = problem(steps, callers).unwrap();
         assert!(message.ends_with(end), "{message}");
     }
-    assert_eq!(problem(all(Require), &[]), None);
-    assert_eq!(problem(all(Off), &[]), None);
+    assert_eq!(problem([Require; 3], &[]), None);
+    assert_eq!(problem([Off; 3], &[]), None);
 
     let many: Vec<_> = (0..=CALLERS_NAMED_MAX).map(|at| format!("c{at}")).collect();
     let many: Vec<_> = many.iter().map(String::as_str).collect();
-    assert!(problem(all(Dial), &many).unwrap().ends_with(" and others"));
-    assert!(!problem(all(Dial), &many[1..]).unwrap().contains("others"));
+    assert!(problem([Dial; 3], &many).unwrap().ends_with(" and others"));
+    assert!(!problem([Dial; 3], &many[1..]).unwrap().contains("others"));
 }
 
 #[test]
 fn an_opt_out_is_shown_and_is_no_problem() {
     let mut members = cluster(3);
     for at in [2, 0] {
-        figures(&mut members[at]).protection = Some(Protection {
-            insecure_settings: vec!["insecure.server_port".into()],
-            ..Protection::default()
-        });
+        figures(&mut members[at]).protection.insecure_settings =
+            vec!["insecure.server_port".into()];
     }
     let status = assess("s0", &members, false);
     assert_eq!(status.verdict, Verdict::Healthy);

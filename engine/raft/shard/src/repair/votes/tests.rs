@@ -688,7 +688,7 @@ fn without_a_sure_quorum_nobody_is_followed() {
     assert!(voters.may_follow(Term(2)), "it was repaired since");
 }
 
-/// A voter of release 0.9 reports no last entry, and may have the only copy of a committed one.
+/// A voter that reports no last entry may have the only copy of a committed one.
 #[test]
 fn without_a_leader_each_sure_voter_must_report_its_log() {
     let mut voters = Voters::new(id(0), &configuration(4), 1);

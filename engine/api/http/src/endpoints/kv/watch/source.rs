@@ -146,11 +146,6 @@ impl<G: Gateway> Source<G> {
         })
     }
 
-    /// Whether a key is watched. A leader of release 0.9 answers for an exact key as for a prefix.
-    pub fn concerns(&self, key: &[u8]) -> bool {
-        !self.exact || *key == *self.prefix
-    }
-
     fn query(&self, mode: ReadMode, from: WatchFrom, wait_ms: u32) -> Query {
         let index = Index(u64::from(wait_ms > 0));
         Query {
