@@ -435,7 +435,8 @@ fn role(feed: &mut Feed<'_>) -> AclRole {
 }
 
 fn kv_op(feed: &mut Feed<'_>, before: u64) -> KvOp {
-    let number = feed.below(KvVerb::ALL.len() + TxnVerb::READING.len());
+    // Consul's verbs come first.
+    let number = feed.below(TxnVerb::SetTtl.number().into());
     let verb = TxnVerb::from_number(number as u8).expect("below how many there are");
     let key = match (verb, key(feed)) {
         (TxnVerb::Kv(KvVerb::DeleteTree) | TxnVerb::GetTree, key) => key,

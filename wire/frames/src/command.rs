@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use flatbuffers::FlatBufferBuilder;
 
 use crate::{
-    Index, RecordCommand, RequestId, ShardId, Token, TxnOps, WireError,
+    Index, RecordCommand, RequestId, ShardId, Token, TxnOp, TxnOps, TxnVerb, WireError,
     codec::{self, Builder},
     command_reader,
     frame::{FrameHead, FrameKind},
@@ -208,8 +208,11 @@ impl<'a> KvCommand<'a> {
             index: kv.index(),
             session: codec::field(kv.session()),
         };
-        codec::at_most("key", read.key.len(), limits::KEY_BYTES_MAX)?;
-        codec::at_most("session", read.session.len(), limits::SESSION_BYTES_MAX)?;
+        let limited = TxnOp {
+            session: read.session,
+            ..TxnOp::new(TxnVerb::Kv(verb), read.key)
+        };
+        limited.check().map_err(WireError::of_op)?;
         if read.key.is_empty() && verb != KvVerb::DeleteTree {
             return Err(codec::malformed(WHAT, "the key is empty"));
         }

@@ -22,6 +22,7 @@ mod hello;
 mod ids;
 #[doc(hidden)]
 pub mod incarnation;
+mod key_op;
 pub mod limits;
 mod members;
 mod peer_set;
@@ -46,6 +47,7 @@ mod token;
 mod transfer;
 mod txn;
 mod txn_args;
+pub mod verb;
 mod watch;
 mod watch_cursor;
 mod written;
@@ -62,6 +64,7 @@ pub use hello::{Bootstrap, BootstrapAnswer, Hello, Role};
 pub use ids::{
     ClusterId, ExecutorId, Index, Lsn, NodeId, RequestId, ServerId, ShardId, Term, Uuid,
 };
+pub use key_op::{InvalidOp, KeyOp, KeyRead, KvPair, Part};
 pub use members::{ClusterStatus, Member, PeerStatus};
 #[doc(hidden)]
 pub use peer_set::{Departed, PeerSet, PeerSetChange, PeerSetStatus};
@@ -83,7 +86,8 @@ pub use row_counts::RowCounts;
 pub use token::Token;
 #[cfg(feature = "peers")]
 pub use transfer::{EntriesChunk, EntriesFetch, SnapshotChunk, SnapshotFetch, WireEntry};
-pub use txn::{TxnError, TxnErrorCode, TxnOp, TxnOps, TxnResult, TxnVerb};
+pub use txn::{TxnError, TxnErrorCode, TxnOp, TxnOps, TxnResult};
 pub use txn_args::{Addition, Ttl, TxnArgs};
+pub use verb::TxnVerb;
 pub use watch::{ChangeOp, Cursor, KvChange, KvChanges, WatchFrom};
 pub use watch_cursor::{InvalidCursor, WatchCursor, WatchPlace, WatchedKeys};

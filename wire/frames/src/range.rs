@@ -7,7 +7,7 @@ use bytes::Bytes;
 use flatbuffers::WIPOffset;
 
 use crate::{
-    WireError,
+    InvalidOp, Part, WireError,
     codec::{self, Builder},
     generated::wire as fb,
     limits,
@@ -33,9 +33,10 @@ impl KeyRange<'_> {
         self.start <= key && (self.end.is_empty() || key < self.end)
     }
 
-    pub(crate) fn check(&self) -> Result<(), WireError> {
-        codec::at_most("start", self.start.len(), limits::BOUND_BYTES_MAX)?;
-        codec::at_most("end", self.end.len(), limits::BOUND_BYTES_MAX)
+    #[inline]
+    pub(crate) fn check(&self) -> Result<(), InvalidOp> {
+        Part::Start.check(self.start.len())?;
+        Part::End.check(self.end.len())
     }
 }
 
@@ -127,7 +128,7 @@ impl KvRange {
         };
         codec::at_most("key", read.prefix.len(), limits::KEY_BYTES_MAX)?;
         codec::at_most("key", read.separator.len(), limits::KEY_BYTES_MAX)?;
-        read.range().check()?;
+        read.range().check().map_err(WireError::of_op)?;
         Ok(Box::new(read))
     }
 

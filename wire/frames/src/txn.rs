@@ -1,169 +1,31 @@
 //! The operations and results of a KV transaction.
 //!
 //! A transaction applies up to [`limits::TXN_OPS_MAX`] operations on keys, all or none (Consul
-//! `/v1/txn`). They are encoded as KV commands, with additional verbs numbered after those of [`KvVerb`].
+//! `/v1/txn`). They are encoded as KV commands, with additional verbs numbered after those of [`KvVerb`](crate::KvVerb).
 //! Decoding checks every operation and copies none: they are read in place when they are applied.
 
 use bytes::Bytes;
 use flatbuffers::WIPOffset;
 
 use crate::{
-    KvRow, RowCounts, TxnArgs, WireError,
+    KvRow, RowCounts, TxnArgs, TxnVerb, WireError,
     codec::{self, Builder},
-    command::KvVerb,
     generated::wire as fb,
     limits,
     table::{Table, Tables},
     txn_args::ArgsFields,
+    verb::Field,
 };
 
-const WHAT: &str = "transaction";
+pub(crate) const WHAT: &str = "transaction";
 /// An operation is a table with a key at least, and the offset to it.
 pub(crate) const OP_BYTES_MIN: usize = 16;
 /// An error is a table with a message, and the offset to it.
 const ERROR_BYTES_MIN: usize = 16;
 
-/// What one operation of a transaction does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TxnVerb {
-    /// A KV write. If it does not take effect, the transaction fails.
-    Kv(KvVerb),
-    /// The row of a key; fails where there is none.
-    Get,
-    /// The row of a key, or an empty one.
-    GetOrEmpty,
-    /// All rows under a prefix.
-    GetTree,
-    /// Fails unless the key's modify index is `index`.
-    CheckIndex,
-    /// Fails unless `session` holds the key.
-    CheckSession,
-    /// Fails if the key exists.
-    CheckNotExists,
-    /// As [`KvVerb::Set`], with [`TxnArgs::Ttl`].
-    SetTtl,
-    /// As [`KvVerb::Cas`], with [`TxnArgs::Ttl`].
-    CasTtl,
-    /// Sets, restarts or removes the TTL by [`TxnArgs::Ttl`], and changes no index. Fails if the key does not exist.
-    Expire,
-    /// Adds to the key's decimal value by [`TxnArgs::Add`]. Its row has the sum as its value.
-    Add,
-    /// Writes a new key, which is the given one and a suffix that sorts in commit order, with [`TxnArgs::Ttl`].
-    Append,
-    /// The rows under a prefix within [`TxnArgs::Range`].
-    GetRange,
-}
-
-impl TxnVerb {
-    /// Consul's read-only verbs, numbered in this order after [`KvVerb::ALL`].
-    pub const READING: [Self; 6] = [
-        Self::Get,
-        Self::GetOrEmpty,
-        Self::GetTree,
-        Self::CheckIndex,
-        Self::CheckSession,
-        Self::CheckNotExists,
-    ];
-
-    /// The verbs with [`TxnArgs`], numbered in this order after [`Self::READING`].
-    pub const WITH_ARGS: [Self; 6] = [
-        Self::SetTtl,
-        Self::CasTtl,
-        Self::Expire,
-        Self::Add,
-        Self::Append,
-        Self::GetRange,
-    ];
-
-    /// Whether the verb is read-only.
-    #[inline]
-    pub fn reads(self) -> bool {
-        !matches!(
-            self,
-            Self::Kv(_) | Self::SetTtl | Self::CasTtl | Self::Expire | Self::Add | Self::Append
-        )
-    }
-
-    /// Whether the verb is one of [`Self::WITH_ARGS`].
-    #[inline]
-    pub fn has_args(self) -> bool {
-        matches!(
-            self,
-            Self::SetTtl | Self::CasTtl | Self::Expire | Self::Add | Self::Append | Self::GetRange
-        )
-    }
-
-    /// Whether the operation's key is a prefix.
-    #[inline]
-    pub fn takes_prefix(self) -> bool {
-        matches!(
-            self,
-            Self::Kv(KvVerb::DeleteTree) | Self::GetTree | Self::Append | Self::GetRange
-        )
-    }
-
-    /// Whether the verb writes the operation's value and flags.
-    #[inline]
-    pub fn takes_value(self) -> bool {
-        use KvVerb::{Cas, Lock, Set, Unlock};
-        matches!(
-            self,
-            Self::Kv(Set | Cas | Lock | Unlock) | Self::SetTtl | Self::CasTtl | Self::Append
-        )
-    }
-
-    /// Whether the verb compares the operation's index.
-    #[inline]
-    pub fn takes_index(self) -> bool {
-        matches!(
-            self,
-            Self::Kv(KvVerb::Cas | KvVerb::DeleteCas) | Self::CheckIndex | Self::CasTtl
-        )
-    }
-
-    /// Whether the verb uses the operation's session.
-    #[inline]
-    pub fn takes_session(self) -> bool {
-        matches!(
-            self,
-            Self::Kv(KvVerb::Lock | KvVerb::Unlock) | Self::CheckSession
-        )
-    }
-
-    /// The verb's number in a command.
-    pub fn number(self) -> u8 {
-        match self {
-            Self::Kv(verb) => verb as u8,
-            Self::Get => 7,
-            Self::GetOrEmpty => 8,
-            Self::GetTree => 9,
-            Self::CheckIndex => 10,
-            Self::CheckSession => 11,
-            Self::CheckNotExists => 12,
-            Self::SetTtl => 13,
-            Self::CasTtl => 14,
-            Self::Expire => 15,
-            Self::Add => 16,
-            Self::Append => 17,
-            Self::GetRange => 18,
-        }
-    }
-
-    /// The verb with this number.
-    pub fn from_number(number: u8) -> Option<Self> {
-        let at = usize::from(number);
-        if let Some(verb) = KvVerb::ALL.get(at) {
-            return Some(Self::Kv(*verb));
-        }
-        let at = at - KvVerb::ALL.len();
-        let reading = Self::READING.get(at);
-        reading
-            .or_else(|| Self::WITH_ARGS.get(at - Self::READING.len()))
-            .copied()
-    }
-}
-
-/// One operation, borrowing from the bytes it was decoded from.
+/// The fields of one operation as they are encoded, borrowing from the bytes they were decoded from.
+///
+/// Build one from a [`KeyOp`](crate::KeyOp), which cannot have the fields of another verb.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnOp<'a> {
     /// What to do.
@@ -202,13 +64,13 @@ impl<'a> TxnOp<'a> {
     #[inline]
     pub fn ignored_field(&self) -> Option<&'static str> {
         let verb = self.verb;
-        if !self.value.is_empty() && !verb.takes_value() {
+        if !self.value.is_empty() && !verb.takes(Field::Value) {
             Some("value")
-        } else if self.flags != 0 && !verb.takes_value() {
+        } else if self.flags != 0 && !verb.takes(Field::Flags) {
             Some("flags")
-        } else if self.index != 0 && !verb.takes_index() {
+        } else if self.index != 0 && !verb.takes(Field::Index) {
             Some("index")
-        } else if !self.session.is_empty() && !verb.takes_session() {
+        } else if !self.session.is_empty() && !verb.takes(Field::Session) {
             Some("session")
         } else {
             None
@@ -289,7 +151,7 @@ impl<'a> TxnOps<'a> {
         let ops = txn.and_then(|txn| txn.tables(fb::TxnCommand::VT_OPS));
         let ops = ops.ok_or_else(out_of_bounds)?;
         for at in 0..count {
-            read_op(&ops, at)?;
+            read_fields(&ops, at).ok_or_else(out_of_bounds)?.check()?;
         }
         Ok(Self::checked(ops))
     }
@@ -320,17 +182,21 @@ impl PartialEq for TxnOps<'_> {
 
 impl Eq for TxnOps<'_> {}
 
-fn read_op<'a>(ops: &Tables<'a>, at: usize) -> Result<TxnOp<'a>, WireError> {
-    let fields = ops.get(at).and_then(|op| OpFields::read(&op));
-    fields.ok_or_else(out_of_bounds)?.check()
+#[inline(always)]
+fn read_fields<'a>(ops: &Tables<'a>, at: usize) -> Option<OpFields<'a>> {
+    OpFields::read(&ops.get(at)?)
+}
+
+fn read_op<'a>(ops: &Tables<'a>, at: usize) -> Option<TxnOp<'a>> {
+    read_fields(ops, at)?.op().ok()
 }
 
 fn read_with_dropped_arg<'a>(
     ops: &Tables<'a>,
     at: usize,
 ) -> Option<(TxnOp<'a>, Option<&'static str>)> {
-    let fields = OpFields::read(&ops.get(at)?)?;
-    let op = fields.check().ok()?;
+    let fields = read_fields(ops, at)?;
+    let op = fields.op().ok()?;
     let args = fields.args.as_ref();
     Some((op, args.and_then(|args| args.dropped_for(op.verb))))
 }
@@ -391,21 +257,26 @@ impl<'a> OpFields<'a> {
         self.key.len() + self.value.len() + self.session.len() + of_args
     }
 
-    /// The operation, if the fields are valid for their verb.
+    /// Refuses fields that are not valid for their verb.
     #[inline(always)]
-    pub(crate) fn check(&self) -> Result<TxnOp<'a>, WireError> {
+    pub(crate) fn check(&self) -> Result<(), WireError> {
+        let op = self.op()?;
+        op.check().map_err(WireError::of_op)?;
+        if op.key.is_empty() && !op.verb.takes_prefix() {
+            return Err(codec::malformed(WHAT, "a key is empty"));
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn op(&self) -> Result<TxnOp<'a>, WireError> {
         let Some(verb) = TxnVerb::from_number(self.verb) else {
             let why = format_args!("unknown verb {}", self.verb);
             return Err(codec::malformed(WHAT, why));
         };
-        codec::at_most("key", self.key.len(), limits::KEY_BYTES_MAX)?;
-        codec::at_most("session", self.session.len(), limits::SESSION_BYTES_MAX)?;
-        if self.key.is_empty() && !verb.takes_prefix() {
-            return Err(codec::malformed(WHAT, "a key is empty"));
-        }
         let args = match &self.args {
             _ if !verb.has_args() => TxnArgs::None,
-            Some(args) => args.check(verb, self.key)?,
+            Some(args) => args.of(verb)?,
             None => {
                 let why = format_args!("{verb:?} lacks its arguments");
                 return Err(codec::malformed(WHAT, why));

@@ -7,14 +7,14 @@ use std::time::Duration;
 use flatbuffers::WIPOffset;
 
 use crate::{
-    KeyRange, TxnVerb, WireError,
+    InvalidOp, KeyRange, TxnVerb, WireError,
     codec::{self, Builder},
     generated::wire as fb,
     limits,
     table::Table,
+    txn::WHAT,
+    verb::Field,
 };
-
-const WHAT: &str = "transaction";
 
 /// What a write does to the TTL of its key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,16 +40,11 @@ impl Ttl {
     }
 
     #[inline]
-    fn read(args: &ArgsFields<'_>) -> Result<Self, WireError> {
-        match (args.ttl_ms, args.keep_ttl) {
-            (0, false) => Ok(Self::None),
-            (0, true) => Ok(Self::Keep),
-            (_, true) => Err(codec::malformed(WHAT, "a TTL is both set and kept")),
-            (ms @ limits::KEY_TTL_MS_MIN..=limits::KEY_TTL_MS_MAX, false) => Ok(Self::Ms(ms)),
-            (ms, false) => {
-                let why = format_args!("a TTL of {ms} ms is out of range; use 1 s to 365 days");
-                Err(codec::malformed(WHAT, why))
-            }
+    pub(crate) fn check(self) -> Result<Self, InvalidOp> {
+        match self {
+            Self::None | Self::Keep => Ok(self),
+            Self::Ms(limits::KEY_TTL_MS_MIN..=limits::KEY_TTL_MS_MAX) => Ok(self),
+            Self::Ms(ms) => Err(InvalidOp::TtlOutOfRange(ms)),
         }
     }
 }
@@ -184,39 +179,39 @@ impl<'a> ArgsFields<'a> {
     pub(crate) fn dropped_for(&self, verb: TxnVerb) -> Option<&'static str> {
         let has_ttl = self.ttl_ms != 0 || self.keep_ttl;
         let has_addition = self.delta != 0 || self.min != i64::MIN || self.max != i64::MAX;
-        if has_ttl && (verb.reads() || !verb.has_args()) {
+        if has_ttl && !verb.takes(Field::Ttl) {
             Some("TTL")
-        } else if has_addition && verb != TxnVerb::Add {
+        } else if has_addition && !verb.takes(Field::Addition) {
             Some("delta, min or max")
-        } else if self.range != KeyRange::default() && verb != TxnVerb::GetRange {
+        } else if self.range != KeyRange::default() && !verb.takes(Field::Range) {
             Some("range")
         } else {
             None
         }
     }
 
-    /// The arguments of a verb that [has some](TxnVerb::has_args), if they are valid for it and its key.
+    /// The arguments of a verb that [has some](TxnVerb::has_args).
     #[inline]
-    pub(crate) fn check(&self, verb: TxnVerb, key: &[u8]) -> Result<TxnArgs<'a>, WireError> {
-        let ttl = Ttl::read(self)?;
-        match verb {
-            TxnVerb::GetRange => self.range.check().map(|()| TxnArgs::Range(self.range)),
-            TxnVerb::Add => Ok(TxnArgs::Add(Addition {
+    pub(crate) fn of(&self, verb: TxnVerb) -> Result<TxnArgs<'a>, WireError> {
+        let ttl = match (self.ttl_ms, self.keep_ttl) {
+            (0, false) => Ttl::None,
+            (0, true) => Ttl::Keep,
+            (ms, false) => Ttl::Ms(ms),
+            (_, true) => return Err(codec::malformed(WHAT, "a TTL is both set and kept")),
+        };
+        Ok(if verb.takes(Field::Range) {
+            // The TTL is dropped, but release 0.10 cannot decode one that is out of range.
+            ttl.check().map_err(WireError::of_op)?;
+            TxnArgs::Range(self.range)
+        } else if verb.takes(Field::Addition) {
+            TxnArgs::Add(Addition {
                 delta: self.delta,
                 min: self.min,
                 max: self.max,
                 ttl,
-            })),
-            TxnVerb::Append => {
-                let key_bytes = key.len() + limits::SEQUENCE_SUFFIX_BYTES;
-                codec::at_most("appended key", key_bytes, limits::KEY_BYTES_MAX)?;
-                Ok(TxnArgs::Ttl(ttl))
-            }
-            TxnVerb::Expire if ttl == Ttl::Keep => {
-                let why = "Expire cannot keep a TTL; give a duration, or 0 to remove it";
-                Err(codec::malformed(WHAT, why))
-            }
-            _ => Ok(TxnArgs::Ttl(ttl)),
-        }
+            })
+        } else {
+            TxnArgs::Ttl(ttl)
+        })
     }
 }

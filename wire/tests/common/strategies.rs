@@ -59,7 +59,7 @@ pub fn borrowed((verb, key, value, flags, index, session): &OwnedKv) -> KvComman
 /// The verbs of a transaction.
 pub fn txn_verb() -> impl Strategy<Value = TxnVerb> {
     prop_oneof![
-        select(&TxnVerb::READING[..]),
+        reading_verb(),
         select(&KvVerb::ALL[..]).prop_map(TxnVerb::Kv),
     ]
 }
@@ -72,7 +72,7 @@ pub fn verb_with_args() -> impl Strategy<Value = (TxnVerb, TxnArgs<'static>)> {
         (limits::KEY_TTL_MS_MIN..=limits::KEY_TTL_MS_MAX).prop_map(Ttl::Ms),
     ];
     let numbers = any::<([i64; 3], bool, u64)>();
-    (select(&TxnVerb::WITH_ARGS[..]), ttl, numbers).prop_map(
+    (verb_that(TxnVerb::has_args), ttl, numbers).prop_map(
         |(verb, ttl, ([delta, min, max], reverse, limit))| {
             let args = match verb {
                 TxnVerb::Add => TxnArgs::Add(Addition {
@@ -151,7 +151,7 @@ pub fn query() -> impl Strategy<Value = Query> {
         ),
         range().prop_map(|range| QueryBody::KvRange(Box::new(range))),
         Just(QueryBody::Status),
-        vec((select(&TxnVerb::READING[..]), kv()), 0..5).prop_map(|ops| {
+        vec((reading_verb(), kv()), 0..5).prop_map(|ops| {
             let ops: Vec<_> = ops.iter().map(|(verb, kv)| op(*verb, kv)).collect();
             QueryBody::Txn(Command::Txn(TxnOps::new(&ops)).encode())
         }),
@@ -613,4 +613,13 @@ pub fn frame() -> impl Strategy<Value = Frame> {
                 blob: whole.slice(cut..),
             }
         })
+}
+
+fn verb_that(holds: fn(TxnVerb) -> bool) -> impl Strategy<Value = TxnVerb> {
+    let verbs = TxnVerb::ALL.iter().copied();
+    select(Vec::from_iter(verbs.filter(|verb| holds(*verb))))
+}
+
+fn reading_verb() -> impl Strategy<Value = TxnVerb> {
+    verb_that(|verb| verb.reads() && !verb.has_args())
 }

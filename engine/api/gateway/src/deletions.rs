@@ -65,7 +65,7 @@ impl Deletions {
     fn search(command: &Command<'_>, address: &dyn Fn() -> Option<IpAddr>) -> Self {
         match command {
             Command::Kv(kv) => Self::among([(TxnVerb::Kv(kv.verb), kv.key)], address),
-            Command::Txn(ops) => Self::among(ops.iter().map(|op| (op.verb, op.key)), address),
+            Command::Txn(ops) => Self::among(ops.keys(), address),
             Command::Record(record) if record.kind == RecordKind::Txn => {
                 match RecordOp::decode(record) {
                     Ok(RecordOp::Txn(txn)) => Self::of_mixed(&txn.ops, address),

@@ -5,9 +5,9 @@
 
 use bytes::{Bytes, BytesMut};
 use curia_wire::{
-    ClusterStatus, Command, Failure, FailureKind, Frame, FrameKind, Index, KvCommand, KvRange,
-    KvRow, KvVerb, Placement, Query, QueryBody, ReadMode, Reply, ReplyBody, RequestId, ShardId,
-    Token, TxnOp, TxnOps, TxnVerb, Wait, encode_propose_frame, limits, texts,
+    ClusterStatus, Command, Failure, FailureKind, Frame, FrameKind, Index, KeyOp, KeyRead,
+    KvCommand, KvRange, KvRow, KvVerb, Placement, Query, QueryBody, ReadMode, Reply, ReplyBody,
+    RequestId, ShardId, Token, TxnOps, Wait, encode_propose_frame, limits, texts,
 };
 
 use crate::ClientError;
@@ -240,11 +240,15 @@ pub fn delete(verb: KvVerb, key: &[u8], index: Index) -> KvCommand<'_> {
 /// Builds the transaction that deletes a key only if it exists with this modify index.
 pub fn take(key: &[u8], index: Index, placement: &Placement) -> Result<Encoded<true>, ClientError> {
     let shard = Write::new(delete(KvVerb::Delete, key, index), placement)?.shard;
-    let check = TxnOp {
-        index: index.0,
-        ..TxnOp::new(TxnVerb::CheckIndex, key)
+    let check = KeyRead::CheckIndex {
+        key,
+        expected: index,
     };
-    let ops = [check, TxnOp::new(TxnVerb::Kv(KvVerb::Delete), key)];
+    let remove = KeyOp::Delete {
+        key,
+        expected: None,
+    };
+    let ops = [check.into(), remove.into()];
     Encoded::command(shard, Command::Txn(TxnOps::new(&ops)).encode())
 }
 

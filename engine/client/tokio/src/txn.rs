@@ -4,8 +4,10 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use curia_client_core::requests::{self, Encoded};
 use curia_wire::{
-    Addition, Command, Failure, FailureKind, Index, KvRange, KvRow, KvVerb, QueryBody, ReadMode,
-    ReplyBody, Select, Ttl, TxnArgs, TxnError, TxnOp, TxnOps, TxnVerb, limits,
+    Addition, Command, Failure, FailureKind, Index, KeyOp, KeyRange, KeyRead, KvPair, KvRow,
+    KvVerb, QueryBody, ReadMode, ReplyBody, Select, Ttl, TxnArgs, TxnError, TxnOp, TxnOps, TxnVerb,
+    limits,
+    verb::{Field, VerbSet},
 };
 
 use crate::{Client, Committed, Error, Lock, Range, Result, Session, error::unexpected_reply};
@@ -32,57 +34,69 @@ pub struct Txn {
     mistake: Option<&'static str>,
 }
 
+/// A [`TxnOp`] that owns its bytes.
 #[derive(Clone, Debug)]
 struct Op {
     verb: TxnVerb,
     key: Vec<u8>,
     value: Vec<u8>,
     flags: u64,
-    index: Index,
-    session: String,
+    index: u64,
+    session: Vec<u8>,
+    /// Without the bounds of a range, which are `start` and `end`.
     args: TxnArgs<'static>,
-    /// In place of `args`, which cannot own its bounds.
-    range: Option<Box<KvRange>>,
+    start: Vec<u8>,
+    end: Vec<u8>,
 }
 
 impl Op {
-    fn new(verb: TxnVerb, key: impl AsRef<[u8]>) -> Self {
+    fn new(op: TxnOp<'_>) -> Self {
+        let range = op.args.range();
         Self {
-            verb,
-            key: key.as_ref().to_vec(),
-            value: Vec::new(),
-            flags: 0,
-            index: Index(0),
-            session: String::new(),
-            args: TxnArgs::None,
-            range: None,
+            verb: op.verb,
+            key: op.key.to_vec(),
+            value: op.value.to_vec(),
+            flags: op.flags,
+            index: op.index,
+            session: op.session.to_vec(),
+            args: with_bounds(op.args, b"", b""),
+            start: range.start.to_vec(),
+            end: range.end.to_vec(),
         }
     }
 
     fn checked(&self) -> Result<TxnOp<'_>> {
-        requests::at_most("key", self.key.len(), limits::KEY_BYTES_MAX)?;
-        requests::at_most("value", self.value.len(), limits::VALUE_BYTES_MAX)?;
-        if let Some(range) = &self.range {
-            requests::check_bounds(range)?;
-        }
-        if matches!(self.verb, TxnVerb::Kv(KvVerb::Lock)) {
-            crate::lock::check_lock_key(&self.key)?;
-        }
-        if self.verb == TxnVerb::Kv(KvVerb::DeleteTree) {
-            requests::check_deleted_prefix(&self.key)?;
-        }
-        Ok(TxnOp {
+        let op = TxnOp {
             verb: self.verb,
             key: &self.key,
             value: &self.value,
             flags: self.flags,
-            index: self.index.0,
-            session: self.session.as_bytes(),
-            args: match &self.range {
-                Some(range) => TxnArgs::Range(range.range()),
-                None => self.args,
-            },
-        })
+            index: self.index,
+            session: &self.session,
+            args: with_bounds(self.args, &self.start, &self.end),
+        };
+        let checked = op.check().map_err(|why| Error::Invalid(why.to_string()))?;
+        requests::at_most("value", op.value.len(), limits::VALUE_BYTES_MAX)?;
+        match checked {
+            KeyOp::Lock { pair, .. } => crate::lock::check_lock_key(pair.key)?,
+            KeyOp::DeleteTree { prefix } => requests::check_deleted_prefix(prefix)?,
+            _ => {}
+        }
+        Ok(op)
+    }
+}
+
+fn with_bounds<'a>(args: TxnArgs<'_>, start: &'a [u8], end: &'a [u8]) -> TxnArgs<'a> {
+    match args {
+        TxnArgs::None => TxnArgs::None,
+        TxnArgs::Ttl(ttl) => TxnArgs::Ttl(ttl),
+        TxnArgs::Add(addition) => TxnArgs::Add(addition),
+        TxnArgs::Range(KeyRange { reverse, limit, .. }) => TxnArgs::Range(KeyRange {
+            start,
+            end,
+            reverse,
+            limit,
+        }),
     }
 }
 
@@ -94,21 +108,21 @@ impl Txn {
 
     /// Reads a key, and fails if it does not exist.
     pub fn get(self, key: impl AsRef<[u8]>) -> Self {
-        self.and(Op::new(TxnVerb::Get, key))
+        self.and(KeyRead::Get { key: key.as_ref() })
     }
 
     /// Reads the rows whose keys begin with `prefix`.
     pub fn list(self, prefix: impl AsRef<[u8]>) -> Self {
-        self.and(Op::new(TxnVerb::GetTree, prefix))
+        let prefix = prefix.as_ref();
+        self.and(KeyRead::GetTree { prefix })
     }
 
     /// Reads the rows of a range.
     pub fn range(self, range: Range) -> Self {
-        let range = range.to_query(Select::Rows);
-        let op = Op::new(TxnVerb::GetRange, &range.prefix);
-        self.and(Op {
-            range: Some(range),
-            ..op
+        let query = range.to_query(Select::Rows);
+        self.and(KeyRead::GetRange {
+            prefix: &query.prefix,
+            range: query.range(),
         })
     }
 
@@ -124,27 +138,26 @@ impl Txn {
         value: impl AsRef<[u8]>,
         flags: u64,
     ) -> Self {
-        self.and(Op {
-            value: value.as_ref().to_vec(),
-            flags,
-            ..Op::new(TxnVerb::Kv(KvVerb::Set), key)
+        let (key, value) = (key.as_ref(), value.as_ref());
+        self.and(KeyOp::Put {
+            pair: KvPair { key, value, flags },
+            expected: None,
         })
     }
 
     /// As [`Self::put`], and fails unless the key's modify index is `index`, or with index 0 unless it does not exist.
     pub fn cas(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, index: Index) -> Self {
-        self.and(Op {
-            value: value.as_ref().to_vec(),
-            index,
-            ..Op::new(TxnVerb::Kv(KvVerb::Cas), key)
+        self.and(KeyOp::Put {
+            pair: KvPair::new(key.as_ref(), value.as_ref()),
+            expected: Some(index),
         })
     }
 
     /// As [`Client::add`].
     pub fn add(self, key: impl AsRef<[u8]>, delta: i64) -> Self {
-        self.and(Op {
-            args: TxnArgs::Add(Addition::new(delta)),
-            ..Op::new(TxnVerb::Add, key)
+        self.and(KeyOp::Add {
+            key: key.as_ref(),
+            addition: Addition::new(delta),
         })
     }
 
@@ -160,9 +173,9 @@ impl Txn {
 
     /// As [`Client::append`].
     pub fn append(self, prefix: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        self.and(Op {
-            value: value.as_ref().to_vec(),
-            ..Op::new(TxnVerb::Append, prefix)
+        self.and(KeyOp::Append {
+            pair: KvPair::new(prefix.as_ref(), value.as_ref()),
+            ttl: Ttl::None,
         })
     }
 
@@ -190,36 +203,40 @@ impl Txn {
 
     /// Removes the TTL of a key, if it has one, and fails if the key does not exist.
     pub fn remove_ttl(self, key: impl AsRef<[u8]>) -> Self {
-        self.and(Op::new(TxnVerb::Expire, key))
+        self.and(KeyOp::Expire {
+            key: key.as_ref(),
+            ttl: Ttl::None,
+        })
     }
 
     /// Deletes a key, if it exists.
     pub fn delete(self, key: impl AsRef<[u8]>) -> Self {
-        self.and(Op::new(TxnVerb::Kv(KvVerb::Delete), key))
+        self.and(KeyOp::Delete {
+            key: key.as_ref(),
+            expected: None,
+        })
     }
 
     /// Deletes every key that begins with `prefix`, which must not be empty.
     pub fn delete_tree(self, prefix: impl AsRef<[u8]>) -> Self {
-        self.and(Op::new(TxnVerb::Kv(KvVerb::DeleteTree), prefix))
+        let prefix = prefix.as_ref();
+        self.and(KeyOp::DeleteTree { prefix })
     }
 
     /// Fails unless the key's modify index is `index`, or with index 0 unless the key does not exist.
     pub fn check(self, key: impl AsRef<[u8]>, index: Index) -> Self {
-        let verb = match index {
-            Index(0) => TxnVerb::CheckNotExists,
-            _ => TxnVerb::CheckIndex,
-        };
-        self.and(Op {
-            index,
-            ..Op::new(verb, key)
+        let key = key.as_ref();
+        self.and(match index {
+            Index(0) => KeyRead::CheckNotExists { key },
+            expected => KeyRead::CheckIndex { key, expected },
         })
     }
 
     /// Fails unless this lock is still held.
     pub fn check_lock(self, lock: &Lock) -> Self {
-        self.and(Op {
-            session: lock.session_id().to_owned(),
-            ..Op::new(TxnVerb::CheckSession, lock.key())
+        self.and(KeyRead::CheckSession {
+            key: lock.key(),
+            session: lock.session_id().as_bytes(),
         })
     }
 
@@ -234,11 +251,9 @@ impl Txn {
     }
 
     pub(crate) fn lock(self, key: &[u8], value: &[u8], flags: u64, session: &str) -> Self {
-        self.and(Op {
-            value: value.to_vec(),
-            flags,
-            session: session.to_owned(),
-            ..Op::new(TxnVerb::Kv(KvVerb::Lock), key)
+        self.and(KeyOp::Lock {
+            pair: KvPair { key, value, flags },
+            session: session.as_bytes(),
         })
     }
 
@@ -251,7 +266,7 @@ impl Txn {
         op.verb = match op.verb {
             TxnVerb::Kv(KvVerb::Set) => TxnVerb::SetTtl,
             TxnVerb::Kv(KvVerb::Cas) => TxnVerb::CasTtl,
-            verb if verb.has_args() && !verb.reads() => verb,
+            verb if verb.takes(Field::Ttl) => verb,
             _ => return self.mistaken(MISPLACED),
         };
         op.args = match op.args {
@@ -266,8 +281,8 @@ impl Txn {
         self
     }
 
-    fn and(mut self, op: Op) -> Self {
-        self.ops.push(op);
+    fn and<'a>(mut self, op: impl Into<TxnOp<'a>>) -> Self {
+        self.ops.push(Op::new(op.into()));
         self
     }
 }
@@ -330,7 +345,7 @@ impl Client {
             self.request(&Encoded::command(shard, command)?).await
         };
         let reply = match reply {
-            Err(error) if ops.iter().any(|op| op.verb.has_args()) => {
+            Err(error) if ops.iter().any(|op| op.verb.spec().set != VerbSet::Consul) => {
                 return Err(error.with_release_hint());
             }
             reply => reply?,

@@ -128,7 +128,8 @@ impl Stream {
                 super::auth_methods::Method::new(held)
             }),
             part::<Kvs>(tables, consul::KVS, move |_, row, out| {
-                let ttl_ms = ttls.as_ref().map_or(0, |ttls| ttls.ttl_ms(row.key()));
+                let ttl_ms = ttls.as_ref().and_then(|ttls| ttls.ttl_ms(row.key()));
+                let ttl_ms = ttl_ms.map_or(0, u64::from);
                 key(row.as_ref(), ttl_ms, out);
             }),
             part::<Tombstones>(tables, consul::TOMBSTONE, |_, row, out| {

@@ -231,7 +231,7 @@ fn lock(
         let quoted = format!("\"{}\"", session_text(kv.session));
         return Refusal::InvalidSession(quoted.into()).into();
     };
-    if txn.tables().ttl_ms(kv.key) > 0 {
+    if txn.tables().ttl_ms(kv.key).is_some() {
         return Refusal::LockWithTtl(Quoted(kv.key).to_string().into()).into();
     }
     let id = id.into_bytes();

@@ -15,8 +15,9 @@ use curia_state::{
     work,
 };
 use wire::{
-    Index, KvRowRef, KvVerb, RowCounts, TxnError, TxnErrorCode, TxnOp, TxnOps, TxnResult, TxnVerb,
-    limits, texts,
+    Index, InvalidOp, KeyOp, KeyRange, KeyRead, KvRowRef, KvVerb, RowCounts, TxnError,
+    TxnErrorCode, TxnOp, TxnOps, TxnResult, TxnVerb, limits, texts,
+    verb::{Effect, VerbSet},
 };
 
 use crate::{
@@ -25,7 +26,8 @@ use crate::{
     dry_run::DryRun,
     kv,
     lookahead::{GROUP_KEYS, prefetch},
-    sessions, txn_writes,
+    sessions, txn_args,
+    txn_writes::Writer,
 };
 
 /// The result of a transaction. If there are errors, nothing was changed and there are no rows.
@@ -57,6 +59,11 @@ impl OpError {
 
     pub(crate) fn conflict(what: String) -> Self {
         Self::new(TxnErrorCode::Conflict, what)
+    }
+
+    #[cold]
+    fn invalid(verb: TxnVerb, invalid: InvalidOp) -> Self {
+        txn_args::error_text(verb, invalid).into()
     }
 
     pub(crate) fn not_found(key: &[u8]) -> Self {
@@ -196,11 +203,7 @@ impl TxnOutcome {
 
     /// Adds a key's row, with the TTL that it has in `tables`.
     fn push_kv(&mut self, tables: &Tables, row: &KvRow, with_value: bool) -> Result<(), OpError> {
-        let ttl_ms = if tables.has_ttls() {
-            tables.ttl_ms(row.key())
-        } else {
-            0
-        };
+        let ttl_ms = tables.ttl_ms(row.key()).map_or(0, u64::from);
         let row = row.clone();
         self.push(Row::Kv {
             row,
@@ -282,19 +285,16 @@ impl TxnOutcome {
 
 impl Described for TxnOps<'_> {
     const PROPERTIES: Properties<Self> = Properties {
-        feature: |ops| {
-            let has_args = ops.keys().any(|(verb, _)| verb.has_args());
-            has_args.then_some(Feature::KeyVerbs)
-        },
+        feature: |ops| feature_of(ops.keys().map(|(verb, _)| verb.spec().set)),
         sender: |_| Sender::Client,
         growth: |ops, bytes| {
             let mut growth = Growth::Shrinks;
-            for op in ops.iter().filter(|op| !op.verb.reads()) {
-                match op.verb {
-                    TxnVerb::Kv(verb) if Growth::of_verb(verb) == Growth::Shrinks => {}
+            for (verb, _) in ops.keys() {
+                match verb.spec().effect {
+                    Effect::Reads | Effect::Deletes => {}
                     // As the renewal of a session, it must go on while the disk is full.
-                    TxnVerb::Expire => growth = Growth::Keeps,
-                    _ => return Growth::Grows,
+                    Effect::Renews => growth = Growth::Keeps,
+                    Effect::Writes => return Growth::Grows,
                 }
             }
             growth.with_length(bytes)
@@ -305,6 +305,15 @@ impl Described for TxnOps<'_> {
         },
         expansion: |_, _| {},
     };
+}
+
+/// The feature that a command with verbs of these sets needs.
+#[inline]
+pub(crate) fn feature_of(sets: impl Iterator<Item = VerbSet>) -> Option<Feature> {
+    match sets.max()? {
+        VerbSet::Consul => None,
+        VerbSet::KeyVerbs => Some(Feature::KeyVerbs),
+    }
 }
 
 /// Applies a transaction atomically at `index`. `scratch` is a buffer that the caller reuses.
@@ -346,10 +355,25 @@ pub(crate) fn carry_out(
     scratch: &mut Vec<u8>,
     outcome: &mut TxnOutcome,
 ) -> Result<(), OpError> {
-    match op.verb {
-        TxnVerb::Kv(verb) => write(txn, index, verb, op, scratch, outcome),
-        verb if verb.reads() => read(txn.tables(), op, outcome),
-        _ => txn_writes::apply(txn, index, at, op, scratch, outcome),
+    match op.check().map_err(|why| OpError::invalid(op.verb, why))? {
+        KeyOp::Put { .. }
+        | KeyOp::Delete { .. }
+        | KeyOp::DeleteTree { .. }
+        | KeyOp::Lock { .. }
+        | KeyOp::Unlock { .. } => write(txn, index, op, scratch, outcome),
+        KeyOp::PutWithTtl {
+            pair,
+            expected,
+            ttl,
+        } => Writer::new(txn, index, scratch, outcome).put(pair, expected, ttl),
+        KeyOp::Expire { key, ttl } => Writer::new(txn, index, scratch, outcome).expire(key, ttl),
+        KeyOp::Add { key, addition } => {
+            Writer::new(txn, index, scratch, outcome).add(key, addition)
+        }
+        KeyOp::Append { pair, ttl } => {
+            Writer::new(txn, index, scratch, outcome).append(at, pair, ttl)
+        }
+        KeyOp::Read(op) => read(txn.tables(), op, outcome),
     }
 }
 
@@ -357,20 +381,35 @@ pub(crate) fn carry_out(
 pub fn read_only(tables: &Tables, ops: &TxnOps<'_>) -> TxnOutcome {
     let mut outcome = TxnOutcome::default();
     for (at, op) in ops.iter().enumerate() {
-        let done = read(tables, &op, &mut outcome);
+        let done = evaluate(tables, &op, &mut outcome);
         outcome.note(at, done);
     }
     outcome.finish()
 }
 
+/// Evaluates one KV operation of a read-only transaction.
+pub(crate) fn evaluate(
+    tables: &Tables,
+    op: &TxnOp<'_>,
+    outcome: &mut TxnOutcome,
+) -> Result<(), OpError> {
+    match op.check().map_err(|why| OpError::invalid(op.verb, why))? {
+        KeyOp::Read(op) => read(tables, op, outcome),
+        _ => unreachable!("a transaction that only reads was checked to do so"),
+    }
+}
+
+/// Applies one of Consul's writes, as the KV command with the same fields.
 fn write(
     txn: &mut Txn<'_>,
     index: Index,
-    verb: KvVerb,
     op: &TxnOp<'_>,
     scratch: &mut Vec<u8>,
     outcome: &mut TxnOutcome,
 ) -> Result<(), OpError> {
+    let TxnVerb::Kv(verb) = op.verb else {
+        unreachable!("Consul's writes have the verbs of KV commands");
+    };
     let command = wire::KvCommand {
         verb,
         key: op.key,
@@ -405,17 +444,25 @@ fn write(
     }
 }
 
-pub(crate) fn read(
-    tables: &Tables,
-    op: &TxnOp<'_>,
-    outcome: &mut TxnOutcome,
-) -> Result<(), OpError> {
-    let key = Quoted(op.key);
+fn read(tables: &Tables, op: KeyRead<'_>, outcome: &mut TxnOutcome) -> Result<(), OpError> {
     let conflict = |what| Err(OpError::conflict(what));
-    let row = tables.kvs.get(op.key);
-    match (op.verb, row) {
-        (TxnVerb::GetTree, _) => {
-            let mut cursor = tables.kvs.view().prefix(op.key);
+    let missing = |checked: &str, key: &[u8]| {
+        let key = Quoted(key);
+        conflict(format!(
+            "failed to check {checked}, key {key} doesn't exist"
+        ))
+    };
+    match op {
+        KeyRead::Get { key } => match tables.kvs.get(key) {
+            Some(row) => outcome.push_kv(tables, row, true),
+            None => Err(OpError::not_found(key)),
+        },
+        KeyRead::GetOrEmpty { key } => match tables.kvs.get(key) {
+            Some(row) => outcome.push_kv(tables, row, true),
+            None => outcome.push_kv(tables, &empty_row(key), true),
+        },
+        KeyRead::GetTree { prefix } => {
+            let mut cursor = tables.kvs.view().prefix(prefix);
             let mut done = Ok(());
             while done.is_ok()
                 && cursor.scan(|row| {
@@ -425,52 +472,58 @@ pub(crate) fn read(
             {}
             done
         }
-        (TxnVerb::Get | TxnVerb::GetOrEmpty, Some(row)) => outcome.push_kv(tables, row, true),
-        (TxnVerb::GetRange, _) => read_range(tables, op, outcome),
-        (TxnVerb::Get, None) => Err(OpError::not_found(op.key)),
-        (TxnVerb::GetOrEmpty, None) => {
-            let empty = KvRowRef {
-                key: op.key,
-                value: b"",
-                flags: 0,
-                create_index: Index(0),
-                modify_index: Index(0),
-                lock_index: 0,
-                session: b"",
-            };
-            outcome.push_kv(tables, &KvRow::new(empty, &mut Vec::new()), true)
-        }
-        (TxnVerb::CheckIndex, None) => {
-            conflict(format!("failed to check index, key {key} doesn't exist"))
-        }
-        (TxnVerb::CheckIndex, Some(row)) => match row.modify_index() {
-            Index(current) if current == op.index => outcome.push_kv(tables, row, false),
-            current => conflict(format!(
-                "failed index check for key {key}, current modify index {current} != {}",
-                op.index
+        KeyRead::GetRange { prefix, range } => read_range(tables, prefix, range, outcome),
+        KeyRead::CheckIndex { key, expected } => match tables.kvs.get(key) {
+            Some(row) if row.modify_index() == expected => outcome.push_kv(tables, row, false),
+            Some(row) => conflict(format!(
+                "failed index check for key {}, current modify index {} != {}",
+                Quoted(key),
+                row.modify_index(),
+                expected.0
             )),
+            None => missing("index", key),
         },
-        (TxnVerb::CheckSession, None) => {
-            conflict(format!("failed to check session, key {key} doesn't exist"))
-        }
-        (TxnVerb::CheckSession, Some(row)) if sessions::is_same(row.session(), op.session) => {
-            outcome.push_kv(tables, row, false)
-        }
-        (TxnVerb::CheckSession, Some(row)) => conflict(format!(
-            "failed session check for key {key}, current session \"{}\" != \"{}\"",
-            kv::session_text(row.session()),
-            kv::session_text(op.session)
-        )),
-        (TxnVerb::CheckNotExists, Some(_)) => conflict(format!("key {key} exists")),
-        (TxnVerb::CheckNotExists, None) => Ok(()),
-        _ => unreachable!("a transaction that only reads was checked to do so"),
+        KeyRead::CheckSession { key, session } => match tables.kvs.get(key) {
+            Some(row) if sessions::is_same(row.session(), session) => {
+                outcome.push_kv(tables, row, false)
+            }
+            Some(row) => conflict(format!(
+                "failed session check for key {}, current session \"{}\" != \"{}\"",
+                Quoted(key),
+                kv::session_text(row.session()),
+                kv::session_text(session)
+            )),
+            None => missing("session", key),
+        },
+        KeyRead::CheckNotExists { key } => match tables.kvs.get(key) {
+            Some(_) => conflict(format!("key {} exists", Quoted(key))),
+            None => Ok(()),
+        },
     }
 }
 
+fn empty_row(key: &[u8]) -> KvRow {
+    let row = KvRowRef {
+        key,
+        value: b"",
+        flags: 0,
+        create_index: Index(0),
+        modify_index: Index(0),
+        lock_index: 0,
+        session: b"",
+    };
+    KvRow::new(row, &mut Vec::new())
+}
+
 #[inline(never)]
-fn read_range(tables: &Tables, op: &TxnOp<'_>, outcome: &mut TxnOutcome) -> Result<(), OpError> {
+fn read_range(
+    tables: &Tables,
+    prefix: &[u8],
+    range: KeyRange<'_>,
+    outcome: &mut TxnOutcome,
+) -> Result<(), OpError> {
     let mut done = Ok(());
-    tables.each_key(op.key, op.args.range(), |row| {
+    tables.each_key(prefix, range, |row| {
         done = outcome.push_kv(tables, row, true);
         done.is_ok()
     });

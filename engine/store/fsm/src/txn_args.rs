@@ -1,7 +1,7 @@
 //! The [`TxnArgs`] of an operation on a key, as a transaction with records holds them.
 
 use serde::{Deserialize, Deserializer, Serialize};
-use wire::{Addition, KeyRange, Ttl, TxnArgs, TxnVerb, limits};
+use wire::{Addition, InvalidOp, KeyRange, Part, Ttl, TxnArgs, TxnVerb};
 
 /// [`TxnArgs`] that own their bytes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -83,32 +83,61 @@ impl KvArgs {
     }
 }
 
-/// Checks the arguments of a verb, as the decoding of a KV transaction does.
+/// The error of an invalid operation. It is the outcome of a logged command, so its text never changes.
 #[cold]
-pub(crate) fn check(verb: TxnVerb, key: &[u8], args: TxnArgs<'_>) -> Result<(), String> {
-    use TxnVerb::{Add, Append, CasTtl, Expire, GetRange, SetTtl};
-    let fits = match (verb, args) {
-        (Expire, TxnArgs::Ttl(ttl)) => ttl != Ttl::Keep,
-        (SetTtl | CasTtl | Append, TxnArgs::Ttl(_)) | (Add, TxnArgs::Add(_)) => true,
-        (GetRange, TxnArgs::Range(range)) => {
-            range.start.len().max(range.end.len()) <= limits::BOUND_BYTES_MAX
-        }
-        _ => false,
-    };
-    if !fits {
-        return Err(format!("{verb:?} has invalid arguments"));
+pub(crate) fn error_text(verb: TxnVerb, invalid: InvalidOp) -> String {
+    match invalid {
+        InvalidOp::TooLong(Part::Key | Part::AppendedKey | Part::Session, _)
+        | InvalidOp::TtlOutOfRange(_) => invalid.to_string(),
+        InvalidOp::TooLong(Part::Start | Part::End, _)
+        | InvalidOp::ExpireKeepsTtl
+        | InvalidOp::WrongArgs => format!("{verb:?} has invalid arguments"),
     }
-    let appended_bytes = key.len() + limits::SEQUENCE_SUFFIX_BYTES;
-    if verb == Append && appended_bytes > limits::KEY_BYTES_MAX {
-        return Err(format!(
-            "appended key of {appended_bytes} bytes is over the limit of {}",
-            limits::KEY_BYTES_MAX
-        ));
-    }
-    match args.ttl() {
-        Ttl::Ms(ms) if !(limits::KEY_TTL_MS_MIN..=limits::KEY_TTL_MS_MAX).contains(&ms) => Err(
-            format!("a TTL of {ms} ms is out of range; use 1 s to 365 days"),
-        ),
-        _ => Ok(()),
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::{TxnOp, limits::KEY_BYTES_MAX};
+
+    use super::*;
+
+    /// Each operation also has the faults that are reported after its own.
+    #[test]
+    fn invalid_operations_have_the_errors_of_release_0_10() {
+        use TxnVerb::{Append, Get, GetRange};
+        let long = [b'k'; KEY_BYTES_MAX + 2];
+        let short_ttl = TxnArgs::Ttl(Ttl::Ms(1));
+        let long_end = TxnArgs::Range(KeyRange {
+            end: &long,
+            ..KeyRange::default()
+        });
+        let error = |verb, key_bytes: usize, args| {
+            let op = TxnOp {
+                session: &long[..37],
+                args,
+                ..TxnOp::new(verb, &long[..key_bytes])
+            };
+            error_text(verb, op.check().unwrap_err())
+        };
+        assert_eq!(
+            [
+                error(Append, KEY_BYTES_MAX + 1, long_end),
+                error(Append, KEY_BYTES_MAX, long_end),
+                error(Append, KEY_BYTES_MAX, short_ttl),
+                error(Append, 1, short_ttl),
+                error(GetRange, 1, long_end),
+                error(Get, 1, short_ttl),
+                error(Get, 0, TxnArgs::None),
+            ],
+            [
+                "key of 8193 bytes is over the limit of 8192",
+                "Append has invalid arguments",
+                "appended key of 8216 bytes is over the limit of 8192",
+                "a TTL of 1 ms is out of range; use 1 s to 365 days",
+                "GetRange has invalid arguments",
+                "Get has invalid arguments",
+                "session of 37 bytes is over the limit of 36",
+            ]
+        );
     }
 }

@@ -9,7 +9,7 @@ use curia_state::{
     records::{Check, Node, Service},
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
-use wire::{Index, TxnArgs, TxnOp, TxnVerb, limits};
+use wire::{Index, TxnArgs, TxnOp, TxnVerb, limits, verb::VerbSet};
 
 pub use crate::txn_args::KvArgs;
 use crate::{
@@ -139,23 +139,13 @@ impl KvOp {
         }
     }
 
-    fn has_args(&self) -> bool {
-        self.verb.has_args() || self.args.is_some()
-    }
-
-    /// Checks the lengths of key and session, and the arguments. A standalone KV command is checked when it is decoded.
-    fn check(&self) -> Result<(), String> {
-        let over = |what: &str, length: usize, most: usize| match length > most {
-            true => Err(format!(
-                "{what} of {length} bytes is over the limit of {most}"
-            )),
-            false => Ok(()),
-        };
-        over("key", self.key.len(), limits::KEY_BYTES_MAX)?;
-        if self.has_args() {
-            txn_args::check(self.verb, &self.key, self.op().args)?;
+    /// The verbs that a build must know to decode the operation.
+    fn verb_set(&self) -> VerbSet {
+        let set = self.verb.spec().set;
+        match self.args {
+            Some(_) => set.max(VerbSet::KeyVerbs),
+            None => set,
         }
-        over("session", self.session.len(), limits::SESSION_BYTES_MAX)
     }
 }
 
@@ -181,9 +171,12 @@ impl MixedTxn {
 impl Described for MixedTxn {
     const PROPERTIES: Properties<Self> = Properties {
         feature: |txn| {
-            let has_args = |op: &MixedOp| matches!(op, MixedOp::Kv(op) if op.has_args());
-            if txn.ops.iter().any(has_args) {
-                return Some(Feature::KeyVerbs);
+            let sets = txn.ops.iter().filter_map(|op| match op {
+                MixedOp::Kv(op) => Some(op.verb_set()),
+                _ => None,
+            });
+            if let Some(feature) = txn::feature_of(sets) {
+                return Some(feature);
             }
             let is_located = txn.ops.iter().any(|op| match op {
                 MixedOp::Node { node, .. } => locality::is_in(&node.meta),
@@ -243,10 +236,7 @@ pub fn read_only(tables: &Tables, ops: &MixedTxn) -> TxnOutcome {
 
 fn read(tables: &Tables, op: &MixedOp, outcome: &mut TxnOutcome) -> Result<(), OpError> {
     let row = match op {
-        MixedOp::Kv(op) => {
-            op.check()?;
-            return txn::read(tables, &op.op(), outcome);
-        }
+        MixedOp::Kv(op) => return txn::evaluate(tables, &op.op(), outcome),
         MixedOp::Node { node, .. } => Row::Node(catalog::find_node(tables, node)?),
         MixedOp::Service { service, .. } => Row::Service(catalog::find_service(tables, service)?),
         MixedOp::Check { check, .. } => Row::Check(catalog::find_check(tables, check)?),
@@ -276,10 +266,7 @@ fn carry_out(
     outcome: &mut TxnOutcome,
 ) -> Result<(), OpError> {
     let row = match op {
-        MixedOp::Kv(op) => {
-            op.check()?;
-            return txn::carry_out(txn, index, at, &op.op(), scratch, outcome);
-        }
+        MixedOp::Kv(op) => return txn::carry_out(txn, index, at, &op.op(), scratch, outcome),
         MixedOp::Node { verb, node } => catalog::node_op(txn, index, *verb, node)?.map(Row::Node),
         MixedOp::Service { verb, service } => {
             catalog::service_op(txn, index, *verb, service)?.map(Row::Service)

@@ -4,8 +4,7 @@
 
 use curia_state::{KvRow, Tables, Txn, schema::Kvs, work};
 use wire::{
-    Addition, Index, KvCommand, KvVerb, Ttl, TxnErrorCode, TxnOp, TxnVerb,
-    limits::SEQUENCE_SUFFIX_BYTES,
+    Addition, Index, KvCommand, KvPair, KvVerb, Ttl, TxnErrorCode, limits::SEQUENCE_SUFFIX_BYTES,
 };
 
 use crate::{
@@ -21,76 +20,137 @@ pub(crate) const PASSED_KEYS_MAX: usize = 256;
 /// Most bytes of a value that an error shows.
 const SHOWN_BYTES_MAX: usize = 32;
 
-/// Applies the operation at `position` of a transaction.
-#[inline(never)]
-pub(crate) fn apply(
-    txn: &mut Txn<'_>,
+/// Applies one write at `index`, and adds its row to the outcome. Each method is a variant of [`wire::KeyOp`].
+pub(crate) struct Writer<'a, 't> {
+    txn: &'a mut Txn<'t>,
     index: Index,
-    position: usize,
-    op: &TxnOp<'_>,
-    scratch: &mut Vec<u8>,
-    outcome: &mut TxnOutcome,
-) -> Result<(), OpError> {
-    if op.key.is_empty() && op.verb != TxnVerb::Append {
-        return Err("missing key name".to_owned().into());
+    scratch: &'a mut Vec<u8>,
+    outcome: &'a mut TxnOutcome,
+}
+
+impl<'a, 't> Writer<'a, 't> {
+    pub(crate) fn new(
+        txn: &'a mut Txn<'t>,
+        index: Index,
+        scratch: &'a mut Vec<u8>,
+        outcome: &'a mut TxnOutcome,
+    ) -> Self {
+        Self {
+            txn,
+            index,
+            scratch,
+            outcome,
+        }
     }
-    let ttl = op.args.ttl();
-    let mut write = KvCommand {
-        verb: KvVerb::Set,
-        key: op.key,
-        value: op.value,
-        flags: op.flags,
-        index: 0,
-        session: b"",
-    };
-    let (appended, mut digits);
-    let held = if op.verb == TxnVerb::Append {
-        appended = next_key(txn.tables(), op.key, index, position)?;
-        write.key = &appended;
-        None
-    } else {
-        txn.get::<Kvs>(op.key).cloned()
-    };
-    let key = Quoted(op.key);
-    if op.verb == TxnVerb::CasTtl && !kv::cas_holds(held.as_ref(), op.index) {
-        let what = format!("failed to set key {key}, index is stale");
-        return Err(OpError::conflict(what));
+
+    #[inline(never)]
+    pub(crate) fn put(
+        &mut self,
+        pair: KvPair<'_>,
+        expected: Option<Index>,
+        ttl: Ttl,
+    ) -> Result<(), OpError> {
+        let held = self.held(pair.key)?;
+        if expected.is_some_and(|expected| !kv::cas_holds(held.as_ref(), expected.0)) {
+            let what = format!("failed to set key {}, index is stale", Quoted(pair.key));
+            return Err(OpError::conflict(what));
+        }
+        refuse_ttl_with_lock(held.as_ref(), ttl)?;
+        let row = self.write(pair, held);
+        self.finish(row, ttl, false)
     }
-    if matches!(ttl, Ttl::Ms(_)) && held.as_ref().is_some_and(|row| !row.session().is_empty()) {
+
+    #[inline(never)]
+    pub(crate) fn expire(&mut self, key: &[u8], ttl: Ttl) -> Result<(), OpError> {
+        let row = self.held(key)?.ok_or_else(|| OpError::not_found(key))?;
+        refuse_ttl_with_lock(Some(&row), ttl)?;
+        self.finish(row, ttl, false)
+    }
+
+    #[inline(never)]
+    pub(crate) fn add(&mut self, key: &[u8], addition: Addition) -> Result<(), OpError> {
+        let held = self.held(key)?;
+        refuse_ttl_with_lock(held.as_ref(), addition.ttl)?;
+        let sum = sum(key, held.as_ref(), addition)?;
+        let flags = held.as_ref().map_or(0, KvRow::flags);
+        let mut digits = itoa::Buffer::new();
+        let value = digits.format(sum).as_bytes();
+        let row = self.write(KvPair { key, value, flags }, held);
+        self.finish(row, addition.ttl, true)
+    }
+
+    /// `position` is that of the operation in its transaction.
+    #[inline(never)]
+    pub(crate) fn append(
+        &mut self,
+        position: usize,
+        pair: KvPair<'_>,
+        ttl: Ttl,
+    ) -> Result<(), OpError> {
+        let key = next_key(self.txn.tables(), pair.key, self.index, position)?;
+        let row = self.write(KvPair { key: &key, ..pair }, None);
+        self.finish(row, ttl, false)
+    }
+
+    #[inline(always)]
+    fn held(&self, key: &[u8]) -> Result<Option<KvRow>, OpError> {
+        if key.is_empty() {
+            return Err("missing key name".to_owned().into());
+        }
+        Ok(self.txn.get::<Kvs>(key).cloned())
+    }
+
+    /// Returns the key's new row.
+    #[inline(always)]
+    fn write(&mut self, pair: KvPair<'_>, held: Option<KvRow>) -> KvRow {
+        let KvPair { key, value, flags } = pair;
+        let set = KvCommand {
+            verb: KvVerb::Set,
+            key,
+            value,
+            flags,
+            index: 0,
+            session: b"",
+        };
+        kv::set_value(self.txn, self.index, &set, held, self.scratch);
+        self.txn.get::<Kvs>(key).expect("it was written").clone()
+    }
+
+    /// Applies `ttl` to the key of `row`, and adds that row to the outcome.
+    #[inline(always)]
+    fn finish(&mut self, row: KvRow, ttl: Ttl, with_value: bool) -> Result<(), OpError> {
+        let ttl_ms = match ttl {
+            Ttl::None => {
+                self.txn.remove_ttl(row.key());
+                0
+            }
+            Ttl::Keep => {
+                self.txn.keep_ttl(&row);
+                self.txn.tables().ttl_ms(row.key()).map_or(0, u64::from)
+            }
+            Ttl::Ms(ms) => {
+                self.txn.set_ttl(row.clone(), self.index, ms);
+                ms
+            }
+        };
+        self.outcome.push(crate::TxnRow::Kv {
+            row,
+            with_value,
+            ttl_ms,
+        })
+    }
+}
+
+#[inline]
+fn refuse_ttl_with_lock(held: Option<&KvRow>, ttl: Ttl) -> Result<(), OpError> {
+    if let (Some(row), Ttl::Ms(_)) = (held, ttl)
+        && !row.session().is_empty()
+    {
+        let key = Quoted(row.key());
         let what = format!("key {key} is locked, so it cannot have a TTL; release the lock first");
         return Err(OpError::new(TxnErrorCode::TtlWithLock, what));
     }
-    if op.verb == TxnVerb::Add {
-        let sum = sum(op.key, held.as_ref(), op.args.addition())?;
-        digits = itoa::Buffer::new();
-        write.value = digits.format(sum).as_bytes();
-        write.flags = held.as_ref().map_or(0, KvRow::flags);
-    }
-    let row = if op.verb == TxnVerb::Expire {
-        held.ok_or_else(|| OpError::not_found(op.key))?
-    } else {
-        kv::set_value(txn, index, &write, held, scratch);
-        txn.get::<Kvs>(write.key).expect("it was written").clone()
-    };
-    let ttl_ms = match ttl {
-        Ttl::None => {
-            txn.remove_ttl(row.key());
-            0
-        }
-        Ttl::Keep => {
-            txn.keep_ttl(&row);
-            txn.tables().ttl_ms(row.key())
-        }
-        Ttl::Ms(ms) => {
-            txn.set_ttl(row.clone(), index, ms);
-            ms
-        }
-    };
-    outcome.push(crate::TxnRow::Kv {
-        row,
-        with_value: op.verb == TxnVerb::Add,
-        ttl_ms,
-    })
+    Ok(())
 }
 
 fn sum(key: &[u8], held: Option<&KvRow>, addition: Addition) -> Result<i64, OpError> {

@@ -136,7 +136,10 @@ impl KvList {
     pub fn ttls_ms(&self, rows: &[KvRow]) -> Vec<u64> {
         match &self.ttls {
             None => Vec::new(),
-            Some(ttls) => rows.iter().map(|row| ttls.ttl_ms(row.key())).collect(),
+            Some(ttls) => rows
+                .iter()
+                .map(|row| ttls.ttl_ms(row.key()).map_or(0, u64::from))
+                .collect(),
         }
     }
 

@@ -178,7 +178,11 @@ pub fn txn(ops: &[(TxnVerb, &str)]) -> Bytes {
         .map(|(verb, key)| TxnOp {
             verb: *verb,
             key: key.as_bytes(),
-            value: if verb.takes_value() { b"1" } else { b"" },
+            value: if verb.takes(wire::verb::Field::Value) {
+                b"1"
+            } else {
+                b""
+            },
             flags: 0,
             index: 0,
             session: b"",

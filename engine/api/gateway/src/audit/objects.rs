@@ -15,7 +15,7 @@ use curia_fsm::{
     sessions::{SessionRequest, SessionVerb},
     txn_catalog::MixedOp,
 };
-use wire::{KvVerb, TxnVerb, limits::TXN_OPS_MAX};
+use wire::{TxnVerb, limits::TXN_OPS_MAX};
 
 use super::{
     STATUS_ABANDONED,
@@ -67,30 +67,9 @@ impl Object {
 
     /// The key or prefix of a transaction's operation, whose verb has its name in the API.
     pub fn of_key(verb: TxnVerb, key: &[u8]) -> Self {
-        let operation = match verb {
-            TxnVerb::Kv(KvVerb::Set) => SET,
-            TxnVerb::Kv(KvVerb::Cas) => "cas",
-            TxnVerb::Kv(KvVerb::Lock) => "lock",
-            TxnVerb::Kv(KvVerb::Unlock) => "unlock",
-            TxnVerb::Kv(KvVerb::Delete) => DELETE,
-            TxnVerb::Kv(KvVerb::DeleteTree) => "delete-tree",
-            TxnVerb::Kv(KvVerb::DeleteCas) => "delete-cas",
-            TxnVerb::Get => "get",
-            TxnVerb::GetOrEmpty => "get-or-empty",
-            TxnVerb::GetTree => "get-tree",
-            TxnVerb::CheckIndex => "check-index",
-            TxnVerb::CheckSession => "check-session",
-            TxnVerb::CheckNotExists => "check-not-exists",
-            TxnVerb::SetTtl => "set-ttl",
-            TxnVerb::CasTtl => "cas-ttl",
-            TxnVerb::Expire => "expire",
-            TxnVerb::Add => "add",
-            TxnVerb::Append => "append",
-            TxnVerb::GetRange => "get-range",
-        };
         Self {
             kind: "kv",
-            operation,
+            operation: verb.spec().name,
             names: vec![("key", text_of(key).into_owned())],
         }
     }

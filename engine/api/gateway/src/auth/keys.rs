@@ -14,6 +14,7 @@ use curia_runtime::timer::sleep;
 use curia_state::name_end;
 use wire::{
     ChangeOp, Failure, Index, KvChange, KvVerb, QueryBody, Select, TxnError, TxnOps, TxnVerb, Wait,
+    verb::{Permission, Target},
 };
 
 use super::{forbidden, internal, principal::Principal, resolver::AclResolver};
@@ -160,19 +161,16 @@ impl Folders {
 
 /// Authorizes an operation on a key, with Consul's error text. A read is [narrowed](super::Narrowed) instead.
 pub fn check_key(principal: &Principal, verb: TxnVerb, key: &[u8]) -> Result<(), String> {
-    let wanted = match verb {
-        TxnVerb::Get | TxnVerb::GetOrEmpty | TxnVerb::GetTree | TxnVerb::GetRange => return Ok(()),
-        TxnVerb::CheckIndex | TxnVerb::CheckSession => Access::Read,
-        // `check-not-exists` changes nothing, but Consul requires write access.
-        TxnVerb::CheckNotExists | TxnVerb::Kv(_) => Access::Write,
-        // Write access includes read access, so neither a sum nor an error tells the caller anything hidden.
-        TxnVerb::SetTtl | TxnVerb::CasTtl | TxnVerb::Expire | TxnVerb::Add | TxnVerb::Append => {
-            Access::Write
-        }
+    let spec = verb.spec();
+    let wanted = match spec.permission {
+        Permission::Filtered => return Ok(()),
+        Permission::Read => Access::Read,
+        Permission::Write => Access::Write,
     };
-    let may = match verb {
-        TxnVerb::Kv(KvVerb::DeleteTree) | TxnVerb::Append => principal.may_write_prefix(key),
-        _ => principal.may(Resource::Key, key, wanted),
+    let may = match spec.target {
+        Target::Key => principal.may(Resource::Key, key, wanted),
+        Target::Prefix if wanted == Access::Read => principal.may_read_prefix(key),
+        Target::Prefix => principal.may_write_prefix(key),
     };
     match may {
         true => Ok(()),
@@ -187,7 +185,9 @@ pub fn must_change(principal: &Principal, verb: KvVerb, key: &[u8]) -> Result<()
 
 /// The errors of a transaction's denied KV operations.
 pub fn wrong_keys(principal: &Principal, ops: &TxnOps<'_>) -> Vec<TxnError> {
-    let checked = ops.iter().map(|op| check_key(principal, op.verb, op.key));
+    let checked = ops
+        .keys()
+        .map(|(verb, key)| check_key(principal, verb, key));
     let wrong = checked.zip(0..).filter_map(|(checked, op)| {
         let what = checked.err()?;
         Some(TxnError {

@@ -13,8 +13,9 @@ use curia_query::txn::{failed, is_failure};
 use curia_state::{Feature, tree::prefix_successor};
 use serde::Deserialize;
 use wire::{
-    Command, Failure, KeyRange, TxnArgs, TxnError, TxnErrorCode, TxnOp, TxnOps, TxnVerb,
+    Command, Failure, KeyRange, KeyRead, TxnError, TxnErrorCode, TxnOp, TxnOps, TxnVerb,
     limits::{COMMAND_BYTES_MAX, TXN_OPS_MAX},
+    verb::{Permission, Target},
 };
 
 use super::{
@@ -143,11 +144,12 @@ pub fn filter_results(
 
 /// Whether the rules may hide a row from an operation.
 fn hides(principal: &Principal, verb: TxnVerb, key: &[u8]) -> bool {
-    match verb {
-        TxnVerb::Get | TxnVerb::GetOrEmpty => !principal.may(Resource::Key, key, Access::Read),
-        TxnVerb::GetTree | TxnVerb::GetRange => !principal.may_read_prefix(key),
-        _ => false,
-    }
+    let spec = verb.spec();
+    spec.permission == Permission::Filtered
+        && match spec.target {
+            Target::Key => !principal.may(Resource::Key, key, Access::Read),
+            Target::Prefix => !principal.may_read_prefix(key),
+        }
 }
 
 fn error(op: u32, what: String) -> TxnError {
@@ -203,14 +205,18 @@ impl<'a> Narrower<'a> {
 
     /// The reads that replace an operation; `None` if nothing is hidden from it.
     fn narrow(&mut self, op: TxnOp<'_>) -> Result<Option<Vec<KvOp>>, String> {
-        match op.verb {
-            verb if !hides(self.principal, verb, op.key) => Ok(None),
+        if !hides(self.principal, op.verb, op.key) {
+            return Ok(None);
+        }
+        match op.verb.spec().target {
+            Target::Key if self.reads_only || op.verb == TxnVerb::GetOrEmpty => {
+                Ok(Some(Vec::new()))
+            }
             // The writes depend on the key's existence.
-            TxnVerb::Get if !self.reads_only => Err(self.denial(op.key)),
-            TxnVerb::Get | TxnVerb::GetOrEmpty => Ok(Some(Vec::new())),
-            _ if self.has_ranges => self.narrow_range(op),
+            Target::Key => Err(self.denial(op.key)),
+            Target::Prefix if self.has_ranges => self.narrow_range(op),
             // A cluster that holds its feature level may lack ranges, so only the result is filtered.
-            _ => Ok(Some(vec![KvOp::from(&op)])),
+            Target::Prefix => Ok(Some(vec![KvOp::from(&op)])),
         }
     }
 
@@ -252,12 +258,8 @@ impl<'a> Narrower<'a> {
         self.bytes += parts.len() * READ_BYTES + parts.iter().map(bytes).sum::<usize>();
         self.ops += parts.len() - 1;
         self.check_size(op.key)?;
-        let read = |part| {
-            KvOp::from(&TxnOp {
-                args: TxnArgs::Range(part),
-                ..TxnOp::new(TxnVerb::GetRange, op.key)
-            })
-        };
+        let prefix = op.key;
+        let read = |range| KvOp::from(&TxnOp::from(KeyRead::GetRange { prefix, range }));
         Ok(Some(parts.into_iter().map(read).collect()))
     }
 

@@ -12,7 +12,10 @@ use std::{
 
 use curia_budget::{Budget, Kind};
 use curia_fsm::command::{ClassifiedCommand, CommandClass, LogCommand};
-use wire::{TxnVerb, limits};
+use wire::{
+    limits,
+    verb::{Rows, Target},
+};
 
 use super::native::BACKLOG_BYTES_MAX;
 
@@ -65,10 +68,11 @@ fn result_bytes_max(command: &ClassifiedCommand) -> Option<usize> {
     let Ok(LogCommand::KvTxn(ops)) = is_txn.then(|| command.content())? else {
         return None;
     };
-    let bytes = ops.iter().map(|op| match op.verb {
-        TxnVerb::Get | TxnVerb::GetOrEmpty => limits::VALUE_BYTES_MAX,
-        TxnVerb::GetTree | TxnVerb::GetRange => limits::TXN_ROWS_BYTES_MAX,
-        _ => 0,
+    let specs = ops.keys().map(|(verb, _)| verb.spec());
+    let bytes = specs.map(|spec| match (spec.rows, spec.target) {
+        (Rows::Bare, _) => 0,
+        (Rows::Values, Target::Key) => limits::VALUE_BYTES_MAX,
+        (Rows::Values, Target::Prefix) => limits::TXN_ROWS_BYTES_MAX,
     });
     Some(bytes.sum::<usize>().min(limits::TXN_ROWS_BYTES_MAX))
 }

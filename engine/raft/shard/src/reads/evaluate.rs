@@ -78,7 +78,8 @@ pub(super) fn evaluate(
     let (index, body) = match &query.body {
         QueryBody::KvGet { key } => {
             let (index, row) = store.kv_get(key);
-            (index, ReadBody::Row(row, store.tables().ttl_ms(key)))
+            let ttl_ms = store.tables().ttl_ms(key).map_or(0, u64::from);
+            (index, ReadBody::Row(row, ttl_ms))
         }
         QueryBody::KvList { .. } | QueryBody::KvKeys { .. } | QueryBody::KvRange(_) => {
             let (index, body) = listing(store, &KvQuery::of(&query.body).expect(LISTING));
@@ -115,7 +116,8 @@ pub(super) fn evaluate(
             exact: true,
             ..
         } => {
-            let row = ReadBody::Row(store.kv_get(prefix).1, store.tables().ttl_ms(prefix));
+            let ttl_ms = store.tables().ttl_ms(prefix).map_or(0, u64::from);
+            let row = ReadBody::Row(store.kv_get(prefix).1, ttl_ms);
             (read_context.applied, row)
         }
         QueryBody::KvWatch { prefix, .. } => {

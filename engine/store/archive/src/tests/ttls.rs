@@ -56,7 +56,7 @@ fn the_remaining_time_survives_a_merge_and_a_restore_that_its_level_allows() {
     let mut fsm = at_level(FEATURE_LEVEL);
     assert_eq!(restore(&mut fsm), []);
     assert_eq!(
-        [b"a", b"b", b"c"].map(|key| fsm.store().tables().ttl_ms(key)),
+        [b"a", b"b", b"c"].map(|key| fsm.store().tables().ttl_ms(key).map_or(0, u64::from)),
         expected
     );
 

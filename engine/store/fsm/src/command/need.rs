@@ -11,7 +11,7 @@ use curia_state::{
     records::{Check, Record, Service, catalog::SERF_HEALTH},
     table::{Table, TableDef},
 };
-use wire::{KvVerb, Ttl, TxnOp, TxnVerb};
+use wire::{KeyOp, KvVerb, Ttl, TxnOp};
 
 use super::{
     ClassifiedCommand,
@@ -87,15 +87,24 @@ impl Classifier<'_> {
     }
 
     pub(crate) fn operation(&self, op: &TxnOp<'_>) -> Need {
-        let adds_ttl = matches!(op.args.ttl(), Ttl::Ms(_)) && self.tables.ttl_ms(op.key) == 0;
-        match op.verb {
-            TxnVerb::Kv(verb) => self.key(verb, op.key, op.value, op.flags),
-            _ if adds_ttl => Need::Data,
-            TxnVerb::SetTtl | TxnVerb::CasTtl => self.key(KvVerb::Set, op.key, op.value, op.flags),
+        let Ok(checked) = op.check() else {
+            return Need::Data;
+        };
+        if matches!(op.args.ttl(), Ttl::Ms(_)) && self.tables.ttl_ms(op.key).is_none() {
+            return Need::Data;
+        }
+        let write = |verb| self.key(verb, op.key, op.value, op.flags);
+        match checked {
+            KeyOp::Put { .. } | KeyOp::PutWithTtl { .. } => write(KvVerb::Set),
+            KeyOp::Lock { .. } => write(KvVerb::Lock),
+            KeyOp::Unlock { .. } => write(KvVerb::Unlock),
             // A number grows by a few bytes at most.
-            TxnVerb::Add if self.tables.kvs.get(op.key).is_some() => Need::Replacement,
-            TxnVerb::Add | TxnVerb::Append => Need::Data,
-            _ => Need::Nothing,
+            KeyOp::Add { key, .. } if self.tables.kvs.get(key).is_some() => Need::Replacement,
+            KeyOp::Add { .. } | KeyOp::Append { .. } => Need::Data,
+            KeyOp::Delete { .. }
+            | KeyOp::DeleteTree { .. }
+            | KeyOp::Expire { .. }
+            | KeyOp::Read(_) => Need::Nothing,
         }
     }
 

@@ -334,8 +334,6 @@ impl<'a> Releases<'a> {
                     self.release(txn, key);
                 }
             }
-            // Each release may change which keys these read.
-            TxnVerb::GetRange | TxnVerb::Append if !self.ended.is_empty() => return None,
             TxnVerb::GetTree => {
                 let mut rows = txn.tables().kvs.view().prefix(&op.key);
                 let mut bytes = 0;
@@ -348,6 +346,8 @@ impl<'a> Releases<'a> {
                         .map_or(0, |it| it.as_ref().wire_bytes());
                 }
             }
+            // Each release may change which keys it reads.
+            verb if verb.takes_prefix() && !self.ended.is_empty() => return None,
             _ => {}
         }
         Some(())

@@ -288,12 +288,12 @@ proptest! {
             for (key, entry) in &model {
                 let row = tables.kvs.get(key).unwrap();
                 prop_assert_eq!(
-                    (row.value(), row.flags(), row.modify_index().0, tables.ttl_ms(key)),
+                    (row.value(), row.flags(), row.modify_index().0, tables.ttl_ms(key).map_or(0, u64::from)),
                     (&entry.value[..], entry.flags, entry.modified, entry.ttl_ms())
                 );
             }
             for (key, entry) in &earlier {
-                prop_assert_eq!(view.as_ref().map_or(0, |view| view.ttl_ms(key)), entry.ttl_ms());
+                prop_assert_eq!(view.as_ref().and_then(|view| view.ttl_ms(key)).map_or(0, u64::from), entry.ttl_ms());
             }
         }
     }

@@ -92,7 +92,7 @@ fn set_all(fsm: &mut Fsm, keys: impl Iterator<Item = String>, ttl: Ttl) {
 #[test]
 fn the_new_verbs_need_their_level() {
     let level = Feature::KeyVerbs.level();
-    for verb in TxnVerb::WITH_ARGS {
+    for &verb in TxnVerb::ALL.iter().filter(|verb| verb.has_args()) {
         let ops = [with_ttl(verb, "k", SECOND)];
         for is_mixed in [false, true] {
             let command = ClassifiedCommand::trusted(encode(&ops, is_mixed).into());
@@ -233,7 +233,12 @@ fn an_append_fails_behind_the_last_suffix_and_among_too_many_other_keys() {
 
 fn ttls<const N: usize>(logs: &Logs, keys: [&str; N]) -> [Option<u64>; N] {
     let tables = logs.tables();
-    let ttl = |key: &[u8]| tables.kvs.get(key).map(|_| tables.ttl_ms(key));
+    let ttl = |key: &[u8]| {
+        tables
+            .kvs
+            .get(key)
+            .map(|_| tables.ttl_ms(key).map_or(0, u64::from))
+    };
     keys.map(|key| ttl(key.as_bytes()))
 }
 

@@ -14,7 +14,8 @@ use crate::{
 };
 
 /// How many verbs there are.
-const VERBS: u8 = (KvVerb::ALL.len() + TxnVerb::READING.len()) as u8;
+/// Consul's verbs have the numbers below this one.
+const VERBS: u8 = TxnVerb::SetTtl.number();
 
 #[derive(Clone, Debug)]
 struct DrawnOp {

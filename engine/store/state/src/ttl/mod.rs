@@ -8,6 +8,8 @@
 
 mod row;
 
+use std::num::NonZeroU64;
+
 pub use row::{Deadline, PendingTtl, TTL_BYTES, TtlRow};
 use wire::Index;
 
@@ -30,16 +32,16 @@ pub struct TtlView {
 
 impl TtlView {
     /// As [`Tables::ttl_ms`].
-    pub fn ttl_ms(&self, key: &[u8]) -> u64 {
+    pub fn ttl_ms(&self, key: &[u8]) -> Option<NonZeroU64> {
         match self.deadlines.get(key) {
-            Some(deadline) => left_ms(deadline, self.clock_ms),
-            None => self.pending.get(key).map_or(0, PendingTtl::ttl_ms),
+            Some(deadline) => Some(left_ms(deadline, self.clock_ms)),
+            None => NonZeroU64::new(self.pending.get(key)?.ttl_ms()),
         }
     }
 }
 
-fn left_ms(deadline: &Deadline, clock_ms: u64) -> u64 {
-    deadline.at_ms().saturating_sub(clock_ms).max(1)
+fn left_ms(deadline: &Deadline, clock_ms: u64) -> NonZeroU64 {
+    NonZeroU64::new(deadline.at_ms().saturating_sub(clock_ms)).unwrap_or(NonZeroU64::MIN)
 }
 
 impl Tables {
@@ -49,21 +51,21 @@ impl Tables {
         !self.deadlines.is_empty() || !self.pending_ttls.is_empty()
     }
 
-    /// The time that a key has left as of the last tick, ms: at least 1, or 0 if it has no TTL.
+    /// The time that a key has left as of the last tick, ms; `None` if it has no TTL.
     #[inline]
-    pub fn ttl_ms(&self, key: &[u8]) -> u64 {
+    pub fn ttl_ms(&self, key: &[u8]) -> Option<NonZeroU64> {
         if self.has_ttls() {
             self.find_ttl_ms(key)
         } else {
-            0
+            None
         }
     }
 
     #[cold]
-    fn find_ttl_ms(&self, key: &[u8]) -> u64 {
+    fn find_ttl_ms(&self, key: &[u8]) -> Option<NonZeroU64> {
         match self.deadlines.get(key) {
-            Some(deadline) => left_ms(deadline, self.system(LeaseClock).unwrap_or(0)),
-            None => self.pending_ttls.get(key).map_or(0, PendingTtl::ttl_ms),
+            Some(deadline) => Some(left_ms(deadline, self.system(LeaseClock).unwrap_or(0))),
+            None => NonZeroU64::new(self.pending_ttls.get(key)?.ttl_ms()),
         }
     }
 
@@ -93,14 +95,12 @@ impl Tables {
 
     /// The earliest deadline of a key on the lease clock, ms.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.deadlines.greatest_stamp().map(|stamp| !stamp)
+        self.deadlines.earliest()
     }
 
     /// The index of the oldest write whose TTL has yet to start.
     pub fn oldest_pending_ttl(&self) -> Option<Index> {
-        self.pending_ttls
-            .greatest_stamp()
-            .map(|stamp| Index(!stamp))
+        self.pending_ttls.earliest().map(Index)
     }
 }
 
@@ -165,7 +165,7 @@ impl Txn<'_> {
         let tables = self.without_undo();
         let mut taken = Vec::new();
         let mut is_done = false;
-        while !is_done && tables.pending_ttls.take_greatest(!last.0, &mut taken) {
+        while !is_done && tables.pending_ttls.take_due(last.0, &mut taken) {
             for pending in taken.drain(..) {
                 is_done |= is_enough(pending.row());
                 let at_ms = now_ms.saturating_add(pending.ttl_ms());
@@ -186,7 +186,7 @@ impl Txn<'_> {
         let mut rows = Vec::new();
         let mut taken = Vec::new();
         let mut is_done = false;
-        while !is_done && tables.deadlines.take_greatest(!last_ms, &mut taken) {
+        while !is_done && tables.deadlines.take_due(last_ms, &mut taken) {
             for deadline in taken.drain(..) {
                 is_done |= is_enough(deadline.row());
                 rows.push(deadline.into_row());

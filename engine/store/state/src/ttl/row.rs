@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     KvRow,
     row::{Row, RowError, u64_at},
+    table::{Table, TableDef},
     tree::{Keyed, NODE_BYTES_PER_ROW},
 };
 
@@ -84,6 +85,20 @@ impl<const N: usize> TtlRow<N> {
         let (numbers, key) = out.split_at_mut(Self::NUMBERS_BYTES);
         numbers.copy_from_slice(self.numbers.map(u64::to_le_bytes).as_flattened());
         key.copy_from_slice(self.row.key());
+    }
+}
+
+/// The tree finds the greatest stamp, so the [stamp](Keyed::stamp) of a TTL is the complement of its first number.
+impl<D: TableDef<Row = TtlRow<N>>, const N: usize> Table<D> {
+    /// The least first number: the earliest deadline, or the index of the oldest write.
+    pub(crate) fn earliest(&self) -> Option<u64> {
+        self.greatest_stamp().map(|stamp| !stamp)
+    }
+
+    /// Moves the earliest row to `out` if its first number is at most `last`, and maybe others that are due. Returns
+    /// whether it has.
+    pub(crate) fn take_due(&mut self, last: u64, out: &mut Vec<TtlRow<N>>) -> bool {
+        self.take_greatest(!last, out)
     }
 }
 

@@ -15,8 +15,10 @@ use curia_gateway::{
 use curia_syntax::go_compat::{parse_bool, quote};
 use http::{Method, StatusCode};
 use wire::{
-    Addition, Command, Index, Ttl, TxnArgs, TxnErrorCode, TxnOp, TxnOps, TxnVerb,
+    Addition, Command, Index, InvalidOp, KeyOp, KvPair, Part, Ttl, TxnErrorCode, TxnOp, TxnOps,
+    TxnVerb,
     limits::{KEY_BYTES_MAX, SEQUENCE_SUFFIX_BYTES},
+    verb::Field,
 };
 
 use super::check_key;
@@ -165,7 +167,7 @@ pub(crate) async fn answer<G: Gateway>(
     // Write access includes read access, so the result needs no filter.
     auth::check_key(&principal, op.verb, &key).map_err(forbidden)?;
     let value = request.read_permitted_body(body, limit).await?;
-    if matches!(op.verb, TxnVerb::Add | TxnVerb::Expire) && !value.is_empty() {
+    if !op.verb.takes(Field::Value) && !value.is_empty() {
         return Err(HttpError::bad(format!(
             "?{write} takes no value: send the request without a body"
         )));
@@ -186,47 +188,60 @@ pub(crate) async fn answer<G: Gateway>(
 /// The operation that the parameter `write` chooses, without its value.
 fn parse<'k>(write: &str, key: &'k [u8], params: &Params<'_>) -> Result<TxnOp<'k>, HttpError> {
     check_key(key, false)?;
-    let (verb, takes): (_, &[&str]) = match write {
-        "add" => (TxnVerb::Add, &["min", "max", "ttl", "keep-ttl"]),
-        "append" => (TxnVerb::Append, &["flags", "ttl"]),
-        "expire" => (TxnVerb::Expire, &[]),
-        _ if params.cas.is_some() => (TxnVerb::CasTtl, &["cas", "flags"]),
-        _ => (TxnVerb::SetTtl, &["cas", "flags"]),
+    let takes = |names: &[&str]| check_names(write, names, params);
+    let ttl = |name: &str, verb, default| match params.get(name) {
+        Some(text) => ttl::parse(name, text, verb).map_err(HttpError::bad),
+        None => Ok(default),
     };
-    check_names(write, takes, params)?;
-    if verb == TxnVerb::Append && key.len() + SEQUENCE_SUFFIX_BYTES > KEY_BYTES_MAX {
-        let text = format!(
-            "Prefix of {} bytes is too long for ?append, max size: {} bytes",
-            key.len(),
-            KEY_BYTES_MAX - SEQUENCE_SUFFIX_BYTES
-        );
-        return Err(HttpError::new(StatusCode::URI_TOO_LONG, text));
+    let pair = || {
+        let value = b"";
+        number("flags", params.flags.as_deref(), 0).map(|flags| KvPair { key, value, flags })
+    };
+    let op = TxnOp::from(match write {
+        "add" => {
+            takes(&["min", "max", "ttl", "keep-ttl"])?;
+            let addition = Addition {
+                ttl: ttl("ttl", TxnVerb::Add, Ttl::Keep)?,
+                delta: number("add", params.get("add"), 0)?,
+                min: number("min", params.get("min"), i64::MIN)?,
+                max: number("max", params.get("max"), i64::MAX)?,
+            };
+            KeyOp::Add { key, addition }
+        }
+        "append" => {
+            takes(&["flags", "ttl"])?;
+            KeyOp::Append {
+                ttl: ttl("ttl", TxnVerb::Append, Ttl::None)?,
+                pair: pair()?,
+            }
+        }
+        "expire" => {
+            takes(&[])?;
+            let ttl = ttl("expire", TxnVerb::Expire, Ttl::None)?;
+            KeyOp::Expire { key, ttl }
+        }
+        _ => {
+            takes(&["cas", "flags"])?;
+            let index = |text| number("cas", Some(text), 0).map(Index);
+            KeyOp::PutWithTtl {
+                ttl: ttl("ttl", TxnVerb::SetTtl, Ttl::Keep)?,
+                pair: pair()?,
+                expected: params.cas.as_deref().map(index).transpose()?,
+            }
+        }
+    });
+    match op.check() {
+        Ok(_) => Ok(op),
+        Err(InvalidOp::TooLong(Part::AppendedKey, _)) => {
+            let text = format!(
+                "Prefix of {} bytes is too long for ?append, max size: {} bytes",
+                key.len(),
+                KEY_BYTES_MAX - SEQUENCE_SUFFIX_BYTES
+            );
+            Err(HttpError::new(StatusCode::URI_TOO_LONG, text))
+        }
+        Err(invalid) => Err(HttpError::bad(invalid.to_string())),
     }
-    let name = if verb == TxnVerb::Expire {
-        "expire"
-    } else {
-        "ttl"
-    };
-    let ttl = match params.get(name) {
-        Some(text) => ttl::parse(name, text, verb).map_err(HttpError::bad)?,
-        None if verb == TxnVerb::Append => Ttl::None,
-        None => Ttl::Keep,
-    };
-    let args = match verb {
-        TxnVerb::Add => TxnArgs::Add(Addition {
-            delta: number("add", params.get("add"), 0)?,
-            min: number("min", params.get("min"), i64::MIN)?,
-            max: number("max", params.get("max"), i64::MAX)?,
-            ttl,
-        }),
-        _ => TxnArgs::Ttl(ttl),
-    };
-    Ok(TxnOp {
-        flags: number("flags", params.flags.as_deref(), 0)?,
-        index: number("cas", params.cas.as_deref(), 0)?,
-        args,
-        ..TxnOp::new(verb, key)
-    })
 }
 
 /// Refuses the parameters that `write` would ignore, which are all but those that it `takes`.

@@ -1,7 +1,7 @@
 //! Names the objects of a transaction for the audit log, as the parser that runs it reads them.
 
 use curia_gateway::{Gateway, audit::Object};
-use wire::limits::TXN_OPS_MAX;
+use wire::{TxnVerb, limits::TXN_OPS_MAX};
 
 use super::{Item, check_complexity, parse, txn_catalog};
 use crate::{
@@ -22,7 +22,8 @@ pub(super) fn name<G: Gateway>(request: &Request<'_, G>, items: &[Item<'_>]) {
             (_, _, Some(check)) => txn_catalog::check(check),
             _ => {
                 let kv = item.kv.as_ref()?;
-                return Some(Object::of_key(kv.verb().ok()?, kv.key.as_bytes()));
+                let verb = TxnVerb::from_name(&kv.verb)?;
+                return Some(Object::of_key(verb, kv.key.as_bytes()));
             }
         };
         Some(Object::of_operation(&parsed.ok()?.ok()?))

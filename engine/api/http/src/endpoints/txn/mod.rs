@@ -4,8 +4,8 @@
 //! of them, and nothing is changed. A read-only transaction does not enter the log; it honours `stale` and
 //! `consistent` and reports how fresh its result is, also when it fails.
 
-mod args;
 mod audit;
+mod key_op;
 mod results;
 mod txn_catalog;
 mod value;
@@ -25,8 +25,7 @@ use serde_json::value::RawValue;
 pub(crate) use txn_catalog::check_service;
 use value::KvValue;
 use wire::{
-    Command, KvVerb, QueryBody, ReadMode, TxnArgs, TxnError, TxnOp, TxnOps, TxnVerb,
-    limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, SESSION_BYTES_MAX},
+    Command, QueryBody, ReadMode, TxnError, TxnOp, TxnOps, TxnVerb, limits::COMMAND_BYTES_MAX,
 };
 
 use super::agent::info::document;
@@ -44,7 +43,7 @@ use crate::{
         complexity::Complexity,
         json_text, lenient_json,
         params::Params,
-        reads, tenant,
+        reads,
     },
     response::{
         json::Style,
@@ -88,7 +87,7 @@ struct KvItem<'a> {
     namespace: Cow<'a, str>,
     #[serde(alias = "partition", borrow, deserialize_with = "text")]
     partition: Cow<'a, str>,
-    /// This field and the later ones are for [`args`].
+    /// This field and the later ones are those that Consul lacks.
     #[serde(rename = "TTL", alias = "ttl", borrow, deserialize_with = "text")]
     ttl: Cow<'a, str>,
     delta: Option<i64>,
@@ -130,14 +129,6 @@ struct Failed<'a> {
 struct FailedOp<'a> {
     op_index: u32,
     what: &'a str,
-}
-
-/// An operation with its value decoded.
-struct Parsed<'a> {
-    verb: TxnVerb,
-    args: TxnArgs<'a>,
-    item: &'a KvItem<'a>,
-    value: Vec<u8>,
 }
 
 /// Answers one PUT of a transaction.
@@ -205,22 +196,19 @@ async fn put<G: Gateway>(
     }
     let items: Vec<_> = items.into_iter().filter_map(|item| item.kv).collect();
     let mut errors = Vec::new();
-    let mut parsed = Vec::with_capacity(items.len());
-    for (at, item) in items.iter().enumerate() {
-        let value = decode_value(item, context.limits().value_bytes_max)?;
-        let key = item.key.as_bytes();
-        let checked = check(item).and_then(|verb| {
-            let args = args::of(item, verb)?;
-            auth::check_key(principal, verb, key)?;
-            Ok(Parsed {
-                verb,
-                args,
-                item,
-                value,
-            })
+    let mut values = Vec::with_capacity(items.len());
+    for item in &items {
+        values.push(decode_value(item, context.limits().value_bytes_max)?);
+    }
+    let mut ops = Vec::with_capacity(items.len());
+    for (at, (item, value)) in items.iter().zip(&values).enumerate() {
+        let checked = key_op::of(item, value).and_then(|op| {
+            let op = TxnOp::from(op);
+            auth::check_key(principal, op.verb, op.key)?;
+            Ok(op)
         });
         match checked {
-            Ok(op) => parsed.push(op),
+            Ok(op) => ops.push(op),
             Err(what) => errors.push(TxnError {
                 op: at as u32,
                 what,
@@ -233,7 +221,6 @@ async fn put<G: Gateway>(
         request.admitted.is_write.set(!reads_only);
         return refused(context, params, &errors, reads_only, style).await;
     }
-    let ops: Vec<_> = parsed.iter().map(Parsed::op).collect();
     let ops = TxnOps::new(&ops);
     let narrowed = match Narrowed::of_keys(&context.gateway, principal, &ops) {
         Ok(narrowed) => narrowed,
@@ -425,7 +412,7 @@ fn op_of<G: Gateway>(
         Item { kv, .. } => {
             let item = kv.as_ref().expect("one of the kinds is given");
             let value = decode_value(item, context.limits().value_bytes_max)?;
-            mixed_op(item, value)
+            mixed_op(item, &value)
         }
     })
 }
@@ -472,72 +459,14 @@ pub(crate) fn check_value(key: &[u8], value: &[u8], bytes_max: usize) -> Result<
 
 impl KvItem<'_> {
     fn reads(&self) -> bool {
-        self.verb().is_ok_and(|verb| verb.reads())
+        TxnVerb::from_name(&self.verb).is_some_and(TxnVerb::reads)
     }
-
-    fn verb(&self) -> Result<TxnVerb, String> {
-        Ok(match &*self.verb {
-            "set" => TxnVerb::Kv(KvVerb::Set),
-            "cas" => TxnVerb::Kv(KvVerb::Cas),
-            "lock" => TxnVerb::Kv(KvVerb::Lock),
-            "unlock" => TxnVerb::Kv(KvVerb::Unlock),
-            "delete" => TxnVerb::Kv(KvVerb::Delete),
-            "delete-tree" => TxnVerb::Kv(KvVerb::DeleteTree),
-            "delete-cas" => TxnVerb::Kv(KvVerb::DeleteCas),
-            "get" => TxnVerb::Get,
-            "get-or-empty" => TxnVerb::GetOrEmpty,
-            "get-tree" => TxnVerb::GetTree,
-            "check-index" => TxnVerb::CheckIndex,
-            "check-session" => TxnVerb::CheckSession,
-            "check-not-exists" => TxnVerb::CheckNotExists,
-            "set-ttl" => TxnVerb::SetTtl,
-            "cas-ttl" => TxnVerb::CasTtl,
-            "expire" => TxnVerb::Expire,
-            "add" => TxnVerb::Add,
-            "append" => TxnVerb::Append,
-            "get-range" => TxnVerb::GetRange,
-            other => return Err(format!("unknown KV operation: {other}")),
-        })
-    }
-}
-
-/// Validates one operation, independently of the state.
-fn check(item: &KvItem<'_>) -> Result<TxnVerb, String> {
-    let verb = item.verb()?;
-    tenant::only("ns", &item.namespace)
-        .and_then(|()| tenant::only("partition", &item.partition))
-        .map_err(|refusal| refusal.text.into_owned())?;
-    // Consul does not exempt `get-tree`.
-    if item.key.is_empty() && !matches!(verb, TxnVerb::Kv(KvVerb::DeleteTree) | TxnVerb::GetRange) {
-        return Err("Must provide key".to_owned());
-    }
-    if item.key.len() > KEY_BYTES_MAX {
-        return Err(format!(
-            "key of {} bytes is over the limit of {KEY_BYTES_MAX}",
-            item.key.len()
-        ));
-    }
-    if item.session.len() > SESSION_BYTES_MAX {
-        return Err(format!(
-            "{}{:?}",
-            wire::texts::INVALID_SESSION,
-            item.session
-        ));
-    }
-    Ok(verb)
 }
 
 /// The operation of a KV item in a transaction with catalog operations, or why it is invalid.
-fn mixed_op(item: &KvItem<'_>, value: Vec<u8>) -> txn_catalog::Parsed {
-    let verb = check(item)?;
-    let args = args::of(item, verb)?;
-    let parsed = Parsed {
-        verb,
-        args,
-        item,
-        value,
-    };
-    Ok(MixedOp::Kv(KvOp::from(&parsed.op())))
+fn mixed_op(item: &KvItem<'_>, value: &[u8]) -> txn_catalog::Parsed {
+    let op = TxnOp::from(key_op::of(item, value)?);
+    Ok(MixedOp::Kv(KvOp::from(&op)))
 }
 
 /// The command for a body, with the default limits.
@@ -555,26 +484,13 @@ pub(crate) fn command(body: &[u8]) -> Result<Bytes, String> {
             (_, _, Some(check), _) => txn_catalog::check(check),
             (.., kv) => {
                 let item = kv.as_ref().expect("one of the kinds is given");
-                decode_value(item, wire::limits::VALUE_BYTES_MAX).map(|value| mixed_op(item, value))
+                decode_value(item, wire::limits::VALUE_BYTES_MAX)
+                    .map(|value| mixed_op(item, &value))
             }
         };
         ops.push(parsed.map_err(text)??);
     }
     Ok(RecordOp::Txn(MixedTxn { ops }).encode())
-}
-
-impl Parsed<'_> {
-    fn op(&self) -> TxnOp<'_> {
-        TxnOp {
-            verb: self.verb,
-            key: self.item.key.as_bytes(),
-            value: &self.value,
-            flags: self.item.flags,
-            index: self.item.index,
-            session: self.item.session.as_bytes(),
-            args: self.args,
-        }
-    }
 }
 
 fn failed<R: curia_gateway::RowStream>(

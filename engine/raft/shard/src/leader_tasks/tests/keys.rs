@@ -70,7 +70,7 @@ fn a_far_deadline_costs_an_entry_a_minute_and_sessions_do_not_delay_it() {
         cluster.session(SessionVerb::Destroy, 0);
         cluster.work(MINUTE_MS - 1000, 2, "k");
     }
-    let counted_ms = KEY_TTL_MS_MAX - cluster.tables().ttl_ms(b"k");
+    let counted_ms = KEY_TTL_MS_MAX - cluster.tables().ttl_ms(b"k").unwrap().get();
     assert!(counted_ms >= 119 * MINUTE_MS, "{counted_ms} ms");
 }
 
