@@ -80,13 +80,8 @@ fn txn(first: u64, salt: u64) -> Bytes {
     let ops: Vec<_> = keys
         .iter()
         .map(|key| TxnOp {
-            verb: TxnVerb::Kv(KvVerb::Set),
-            key,
             value: &value,
-            flags: 0,
-            index: 0,
-            session: b"",
-            args: wire::TxnArgs::None,
+            ..TxnOp::new(TxnVerb::Kv(KvVerb::Set), key)
         })
         .collect();
     Command::Txn(TxnOps::new(&ops)).encode()

@@ -234,13 +234,8 @@ mod tests {
                 session: b"",
             };
             let op = TxnOp {
-                verb: TxnVerb::Kv(set),
-                key: b"k",
                 value,
-                flags: 0,
-                index: 0,
-                session: b"",
-                args: wire::TxnArgs::None,
+                ..TxnOp::new(TxnVerb::Kv(set), b"k")
             };
             let txn = Command::Txn(TxnOps::new(&[op])).encode();
             for command in [Command::Kv(kv).encode(), txn] {
@@ -255,15 +250,7 @@ mod tests {
 
     #[test]
     fn transactions_have_as_many_operations_as_over_http_at_most() {
-        let set = TxnOp {
-            verb: TxnVerb::Kv(KvVerb::Set),
-            key: b"k",
-            value: b"",
-            flags: 0,
-            index: 0,
-            session: b"",
-            args: wire::TxnArgs::None,
-        };
+        let set = TxnOp::new(TxnVerb::Kv(KvVerb::Set), b"k");
         let txn = |count: usize| checked(&Command::Txn(TxnOps::new(&vec![set; count])).encode());
         assert_eq!(txn(2), Ok(()));
         let said = txn(3).unwrap_err();

@@ -98,13 +98,8 @@ fn transaction(key: &[u8], value: &[u8], count: u8) -> Bytes {
     let variant = |number: u8| [first, &[b'0' + number / 10, b'0' + number % 10], rest].concat();
     let keys: Vec<_> = (0..count).map(variant).collect();
     let set = |key| TxnOp {
-        verb: TxnVerb::Kv(KvVerb::Set),
-        key,
         value,
-        flags: 0,
-        index: 0,
-        session: &[],
-        args: wire::TxnArgs::None,
+        ..TxnOp::new(TxnVerb::Kv(KvVerb::Set), key)
     };
     let ops: Vec<_> = keys.iter().map(|key| set(key)).collect();
     Command::Txn(TxnOps::new(&ops)).encode()

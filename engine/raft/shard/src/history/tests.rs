@@ -55,13 +55,8 @@ fn entry() -> impl Strategy<Value = Entry> {
 
 fn op((verb, key, value): &Drawn) -> TxnOp<'_> {
     TxnOp {
-        verb: *verb,
-        key,
         value,
-        flags: 0,
-        index: 0,
-        session: b"",
-        args: wire::TxnArgs::None,
+        ..TxnOp::new(*verb, key)
     }
 }
 

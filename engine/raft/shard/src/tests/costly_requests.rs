@@ -76,15 +76,7 @@ fn keys(count: usize) -> impl Iterator<Item = Request> {
 
 /// A transaction that fails after `verb` on the keys.
 fn failing(verb: TxnVerb) -> Bytes {
-    let op = |verb| TxnOp {
-        verb,
-        key: b"dir/",
-        value: b"",
-        flags: 0,
-        index: 0,
-        session: b"",
-        args: wire::TxnArgs::None,
-    };
+    let op = |verb| TxnOp::new(verb, b"dir/");
     Command::Txn(TxnOps::new(&[op(verb), op(TxnVerb::Get)])).encode()
 }
 

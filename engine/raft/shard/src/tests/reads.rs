@@ -172,15 +172,7 @@ fn a_leader_that_lost_its_quorum_answers_stale_reads_with_their_age() {
 /// ones, and the watch would have to start again.
 #[test]
 fn what_is_read_from_a_new_snapshot_has_its_index() {
-    let get = TxnOp {
-        verb: TxnVerb::GetTree,
-        key: b"key/",
-        value: b"",
-        flags: 0,
-        index: 0,
-        session: b"",
-        args: wire::TxnArgs::None,
-    };
+    let get = TxnOp::new(TxnVerb::GetTree, b"key/");
     let watch = |from| QueryBody::KvWatch {
         prefix: Bytes::from_static(b"key/"),
         from,

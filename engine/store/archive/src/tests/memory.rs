@@ -29,13 +29,8 @@ const UNRESERVED_BYTES_MAX: isize = 12 << 10;
 fn commands_for(fsm: &Fsm, (kind, a, b): (u8, u8, u8)) -> Vec<Vec<u8>> {
     let (keys, value) = (Vec::from_iter((0..b % 64).map(|at| [b't', a, at])), [0; 9]);
     let op = |key| TxnOp {
-        verb: TxnVerb::Kv(KvVerb::Set),
-        key,
         value: &value,
-        flags: 0,
-        index: 0,
-        session: b"",
-        args: wire::TxnArgs::None,
+        ..TxnOp::new(TxnVerb::Kv(KvVerb::Set), key)
     };
     let one = match kind {
         0..8 => {

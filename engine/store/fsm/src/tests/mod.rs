@@ -556,13 +556,8 @@ mod transactions {
 
     fn op(verb: TxnVerb, key: &[u8]) -> TxnOp<'_> {
         TxnOp {
-            verb,
-            key,
             value: b"v",
-            flags: 0,
-            index: 0,
-            session: b"",
-            args: wire::TxnArgs::None,
+            ..TxnOp::new(verb, key)
         }
     }
 

@@ -159,13 +159,9 @@ fn transaction(draw: &mut Draw, index: u64) -> Vec<u8> {
     let ops: Vec<TxnOp<'_>> = keys
         .iter()
         .map(|key| TxnOp {
-            verb: TxnVerb::Kv(verbs[draw.below(3) as usize]),
-            key: key.as_bytes(),
             value: b"of a transaction",
-            flags: 0,
             index: draw.below(index),
-            session: b"",
-            args: wire::TxnArgs::None,
+            ..TxnOp::new(TxnVerb::Kv(verbs[draw.below(3) as usize]), key.as_bytes())
         })
         .collect();
     Command::Txn(TxnOps::new(&ops)).encode().to_vec()

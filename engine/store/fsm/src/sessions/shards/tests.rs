@@ -199,13 +199,8 @@ fn a_shard_locks_for_the_sessions_that_it_knows_until_their_end_arrives() {
 fn a_transaction_locks_and_checks_a_session_in_another_shard() {
     let mut pair = Pair::new(&["s"]);
     let op = |verb| TxnOp {
-        verb,
-        key: b"k",
-        value: b"",
-        flags: 0,
-        index: 0,
         session: b"s",
-        args: wire::TxnArgs::None,
+        ..TxnOp::new(verb, b"k")
     };
     let ops = [op(TxnVerb::Kv(KvVerb::Lock)), op(TxnVerb::CheckSession)];
     let outcome = run(&mut pair.other, Command::Txn(TxnOps::new(&ops)).encode());

@@ -224,13 +224,9 @@ fn a_transaction_names_the_lock_that_is_held() {
     session(&mut fsm, SessionVerb::Create, wanted("s-two", 0));
     assert_eq!(kv(&mut fsm, KvVerb::Lock, "k", "s-one"), YES);
     let lock = TxnOp {
-        verb: TxnVerb::Kv(KvVerb::Lock),
-        key: b"k",
         value: b"value",
-        flags: 0,
-        index: 0,
         session: b"s-two",
-        args: wire::TxnArgs::None,
+        ..TxnOp::new(TxnVerb::Kv(KvVerb::Lock), b"k")
     };
     let command = Command::Txn(TxnOps::new(&[lock])).encode();
     let Outcome::Txn(outcome) = carry_out(&mut fsm, command) else {
