@@ -16,7 +16,6 @@
 //! | [`harness::report`] | tables, histograms and files under `perf-reports/` |
 //! | [`harness::command`] | options and progress display that subcommands share |
 //! | [`measure::load`] | keys, values, the ledger of acknowledged writes, and the load generators |
-//! | [`measure::discovery`] | a generated catalog, and readers of its large answers |
 //! | [`measure::floor`] | the hardware limit, with no engine code |
 //! | [`measure::counters`], [`measure::slice`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
 //! | [`measure::pauses`] | the times in which a machine runs nothing |

@@ -30,30 +30,22 @@ enum Mode {
     Floor(bench::measure::commands::floor::Options),
     /// Measure: curia against etcd, Consul, ZooKeeper, NATS or Oxia, alternating under the same load.
     Compare(bench::measure::commands::compare::Options),
-    /// Measure: health and catalog reads and blocking queries, alternating with Consul.
-    Discovery(bench::measure::commands::discovery::Options),
     /// Measure: DNS lookups of services, alternating with Consul.
     Dns(bench::measure::commands::dns::Options),
     /// Measure: a whole fleet's watchers, sessions, checks, lookups and writes, and a mass failure.
     Fleet(bench::measure::commands::fleet::Options),
-    /// Measure: the cost of an operation and the memory per key at several numbers of keys.
-    Scale(bench::measure::commands::scale::Options),
     /// Measure: TTLs, counters, appends, ranges and the partition depth, each beside its target.
     Keys(bench::measure::commands::keys::Options),
     /// Measure: memory use with a million keys, and restart time.
     Memory(bench::measure::commands::memory::Options),
-    /// Measure: elections, pauses and memory while a large snapshot archive is restored.
-    Restore(bench::measure::commands::restore::Options),
     /// Measure: how long writes are unavailable after the leader is killed or falls silent.
     Failover(bench::measure::commands::failover::Options),
-    /// Measure: the cost of leader changes, a new server, a slow or full disk, and an upgrade.
+    /// Verify: a rolling upgrade under load, and the way back.
     Membership(bench::measure::commands::membership::Options),
     /// Measure: two builds or two settings of curia, alternating under the same load.
     Pairs(bench::measure::commands::pairs::Options),
     /// Measure: large values, transactions, listings, watchers and renewals, beside etcd, Consul or an earlier build.
     Workloads(bench::measure::commands::workloads::Options),
-    /// Measure: rates, costs, tail latency and restart at two numbers of keys, alternating with an older build.
-    Throughput(bench::measure::commands::throughput::Options),
     /// Measure: CPU time per request and thread with many executors, alternating with a baseline.
     Cores(bench::measure::commands::cores::Options),
     /// Measure: the CPU time of a put with a cluster key, and with all of `curia cluster`, beside plain text.
@@ -62,8 +54,6 @@ enum Mode {
     Distance(bench::measure::commands::distance::Options),
     /// Measure: the cost of idle client agents, how soon a dead one loses its locks, and a fleet's return from outages.
     Clients(bench::measure::commands::clients::Options),
-    /// Measure: curia-client's puts against the glommio client's, and its lock against Consul's.
-    RustClient(bench::measure::commands::rust_client::Options),
     /// Draw the stored reports as SVG plots.
     Plot(bench::measure::commands::plot::Options),
     /// Verify: recovery from a simulated power cut at every write boundary.
@@ -114,23 +104,18 @@ fn main() -> ExitCode {
         Mode::Hosts(options) => bench::measure::commands::hosts::run(options),
         Mode::Floor(options) => bench::measure::commands::floor::run(options),
         Mode::Compare(options) => bench::measure::commands::compare::run(options),
-        Mode::Discovery(options) => bench::measure::commands::discovery::run(options),
         Mode::Dns(options) => bench::measure::commands::dns::run(options),
         Mode::Fleet(options) => bench::measure::commands::fleet::run(options),
-        Mode::Scale(options) => bench::measure::commands::scale::run(options),
         Mode::Keys(options) => bench::measure::commands::keys::run(options),
         Mode::Memory(options) => bench::measure::commands::memory::run(options),
-        Mode::Restore(options) => bench::measure::commands::restore::run(options),
         Mode::Failover(options) => bench::measure::commands::failover::run(options),
         Mode::Membership(options) => bench::measure::commands::membership::run(options),
         Mode::Workloads(options) => bench::measure::commands::workloads::run(options),
         Mode::Pairs(options) => bench::measure::commands::pairs::run(options),
-        Mode::Throughput(options) => bench::measure::commands::throughput::run(options),
         Mode::Cores(options) => bench::measure::commands::cores::run(options),
         Mode::Tls(options) => bench::measure::commands::tls::run(options),
         Mode::Distance(options) => bench::measure::commands::distance::run(options),
         Mode::Clients(options) => bench::measure::commands::clients::run(options),
-        Mode::RustClient(options) => bench::measure::commands::rust_client::run(options),
         Mode::Plot(options) => bench::measure::commands::plot::run(options),
         Mode::Images(options) => bench::verify::commands::images::run(options),
         Mode::Flips(options) => bench::verify::commands::flips::run(options),

@@ -2,7 +2,6 @@
 
 pub mod commands;
 pub mod counters;
-pub mod discovery;
 pub mod dns;
 pub mod fleet;
 pub mod floor;

@@ -355,12 +355,8 @@ fn wrong_arguments_name_the_flag() {
             "--requests",
         ),
         ("commit-latency", &["--flags", "executors=1"], "--flags"),
-        ("discovery", &["--scale", "101"], "--scale"),
-        ("discovery", &["--waiters", "10001"], "--waiters"),
-        ("discovery", &["--before", "/nonexistent"], "--before"),
         ("fleet", &["--failures", "11"], "--failures"),
         ("fleet", &["--before", "/nonexistent"], "--failures"),
-        ("scale", &["--seconds", "0"], "--seconds"),
         ("keys", &["--few-keys", "99"], "--few-keys"),
         ("failover", &["--servers", "2"], "--servers"),
         (
@@ -379,7 +375,6 @@ fn wrong_arguments_name_the_flag() {
         ),
         ("membership", &["--only", "upgrade"], "--before"),
         ("membership", &["--before", "/nonexistent"], "--before"),
-        ("membership", &["--rounds", "0"], "--rounds"),
         (
             "compare",
             &["--peer-binary", "/nonexistent"],
@@ -391,12 +386,6 @@ fn wrong_arguments_name_the_flag() {
             "2.10",
         ),
         ("compare", &["--rate", "0"], "--rate"),
-        ("throughput", &["--before", "/nonexistent"], "--before"),
-        (
-            "throughput",
-            &["--before", "/bin/true", "--seconds", "0"],
-            "--seconds",
-        ),
     ] {
         let output = bench.run(mode, args, &[]);
         assert_eq!(output.status.code(), Some(2), "{args:?}: {}", text(&output));

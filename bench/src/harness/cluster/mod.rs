@@ -216,8 +216,6 @@ pub struct Cluster {
     servers: Vec<Server>,
     /// Oxia's further process, which [`Self::wait_ready`] starts.
     coordinator: Option<Server>,
-    /// How many of the first servers formed the cluster; later ones join these.
-    founders: usize,
     flags: curia::Flags,
     arguments: Vec<String>,
     location: Location,
@@ -265,23 +263,32 @@ impl Cluster {
             )));
         }
         let scratch = Scratch::create(data_dir, product.name(), keep_data)?;
-        let mut cluster = Self {
+        let [a, b, c] = network;
+        let node = |position: usize| Node {
+            position,
+            ip: Ipv4Addr::new(a, b, c, position as u8 + 1),
+            data_dir: scratch.path().join(format!("node-{}", position + 1)),
+            token: None,
+        };
+        let nodes = Vec::from_iter((0..servers).map(node));
+        let server = |node: &Node| {
+            let (binary, home) = (product.binary(), scratch.path());
+            let agent = Agent::new(binary, home, &node.name(), node.ip.into(), Vec::new());
+            Server::Local(agent)
+        };
+        Ok(Self {
+            servers: nodes.iter().map(server).collect(),
             product,
-            nodes: Vec::new(),
-            servers: Vec::new(),
+            nodes,
             coordinator: None,
-            founders: servers,
             flags: curia::Flags::default(),
             arguments: Vec::new(),
             location: Location::Local(scratch),
-        };
-        let [a, b, c] = network;
-        (1..=servers).for_each(|host| cluster.add_place(Ipv4Addr::new(a, b, c, host as u8)));
-        Ok(cluster)
+        })
     }
 
     /// A cluster of curia with one server on each of `hosts`, which are not started. Only holders of `credentials`
-    /// can connect to it. It cannot grow, and its servers take no signals.
+    /// can connect to it. Its servers take no signals.
     pub fn on_hosts(product: Product, hosts: &[Arc<Host>], credentials: Credentials) -> Self {
         let node = |(position, host): (usize, &Arc<Host>)| Node {
             position,
@@ -298,7 +305,6 @@ impl Cluster {
             nodes: hosts.iter().enumerate().map(node).collect(),
             servers: hosts.iter().map(server).collect(),
             coordinator: None,
-            founders: hosts.len(),
             flags: curia::Flags::default(),
             arguments: Vec::new(),
             location: Location::Remote(Secured {
@@ -335,29 +341,6 @@ impl Cluster {
         }
     }
 
-    fn add_place(&mut self, ip: Ipv4Addr) {
-        let Location::Local(scratch) = &self.location else {
-            panic!("only a local cluster grows");
-        };
-        let position = self.nodes.len();
-        let home = scratch.path();
-        let node = Node {
-            position,
-            ip,
-            data_dir: home.join(format!("node-{}", position + 1)),
-            token: None,
-        };
-        let agent = Agent::new(
-            self.product.binary(),
-            home,
-            &node.name(),
-            ip.into(),
-            Vec::new(),
-        );
-        self.servers.push(Server::Local(agent));
-        self.nodes.push(node);
-    }
-
     /// Adds a command-line argument for the servers that start from now on.
     pub fn add_argument(&mut self, argument: &str) {
         self.arguments.push(argument.into());
@@ -368,25 +351,10 @@ impl Cluster {
         self.product = product;
     }
 
-    /// Sets the data directory of a server that does not run.
-    pub fn set_data_dir(&mut self, position: usize, data_dir: PathBuf) {
-        self.nodes[position].data_dir = data_dir;
-    }
-
-    /// Starts one more server, which joins the others, and returns its position.
-    pub fn add_server(&mut self) -> Result<usize> {
-        let position = self.nodes.len();
-        self.add_place(Ipv4Addr::from_bits(
-            self.nodes[position - 1].ip.to_bits() + 1,
-        ));
-        self.start_server(position)?;
-        Ok(position)
-    }
-
     /// Starts one server on the data that its place has; no effect if it runs.
     pub fn start_server(&mut self, position: usize) -> Result<()> {
         let node = &self.nodes[position];
-        let founders = &self.nodes[..self.founders];
+        let founders = &self.nodes;
         match (&mut self.servers[position], &self.location) {
             (Server::Local(agent), _) => {
                 if !agent.is_running() {
@@ -432,11 +400,6 @@ impl Cluster {
     pub fn terminate(&mut self, position: usize) -> Result<()> {
         self.check_alive()?;
         self.signal(position, libc::SIGTERM);
-        self.wait_exit(position)
-    }
-
-    /// Waits until a server that was told to stop has exited.
-    pub fn wait_exit(&mut self, position: usize) -> Result<()> {
         let Server::Local(agent) = &mut self.servers[position] else {
             panic!("only a local server is told to stop");
         };
@@ -447,11 +410,6 @@ impl Cluster {
     /// Process id of a server that runs on this machine.
     pub fn pid(&self, position: usize) -> Option<i32> {
         self.servers[position].local()?.pid()
-    }
-
-    /// Everything that a server has written to its standard output and error.
-    pub fn output(&self, position: usize) -> String {
-        self.servers[position].output()
     }
 
     /// Which product this is.

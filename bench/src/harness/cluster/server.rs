@@ -49,13 +49,6 @@ impl Server {
         }
     }
 
-    pub(super) fn output(&self) -> String {
-        match self {
-            Self::Local(agent) => agent.log_text(),
-            Self::Remote { process, .. } => process.iter().map(RemoteProcess::output).collect(),
-        }
-    }
-
     pub(super) fn log_tail(&self, lines: usize) -> String {
         match self {
             Self::Local(agent) => agent.log_tail(lines),

@@ -8,6 +8,7 @@
 pub mod row;
 pub mod spread;
 pub mod table;
+pub mod target;
 
 use std::{
     collections::BTreeMap,

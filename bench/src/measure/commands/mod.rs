@@ -3,7 +3,6 @@
 pub mod clients;
 pub mod compare;
 pub mod cores;
-pub mod discovery;
 pub mod distance;
 pub mod dns;
 pub mod failover;
@@ -17,10 +16,6 @@ pub mod memory;
 pub mod pairs;
 pub mod plot;
 pub mod prove;
-pub mod restore;
-pub mod rust_client;
-pub mod scale;
 pub mod smoke;
-pub mod throughput;
 pub mod tls;
 pub mod workloads;

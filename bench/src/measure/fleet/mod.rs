@@ -1,6 +1,7 @@
 //! The load of a whole fleet on curia or Consul: the first lookups, a steady phase, and a mass failure.
 
 pub mod backlog;
+mod connections;
 mod open_loop;
 pub mod population;
 mod traffic;

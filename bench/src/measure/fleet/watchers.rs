@@ -11,12 +11,12 @@ use serde_json::Value;
 
 use super::{
     Sample,
+    connections::{Answer, Clients},
     population::{Population, set_check},
 };
 use crate::{
     Error, Result,
     harness::http::{self, Api, document},
-    measure::discovery::clients::{Answer, Clients},
 };
 
 /// How long a change is waited for.
@@ -121,7 +121,7 @@ impl Watchers {
 
     /// Reads each watcher's first result, and sends its blocking query.
     pub fn park(server: SocketAddr, watchers: Vec<Watcher>) -> Result<Self> {
-        let clients = Clients::open(server, 0)?;
+        let clients = Clients::new(server)?;
         let mut this = Self {
             server,
             clients,

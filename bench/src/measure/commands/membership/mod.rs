@@ -1,11 +1,7 @@
-//! `curia-bench membership`: measures what changes of leader and membership cost the clients.
+//! `curia-bench membership`: verifies a rolling upgrade, and measures what it costs the clients.
 //!
-//! Each scenario runs on a new cluster of three servers, and its figures are printed beside their targets.
-//! A missed target is reported; a lost write fails the run.
+//! Its figures are printed beside their targets. A missed target is reported; a lost write fails the run.
 
-mod catch_up;
-mod disks;
-mod handover;
 mod timeline;
 mod upgrade;
 mod writers;
@@ -24,40 +20,27 @@ use crate::{
     harness::{
         cluster::{Cluster, Product, READY_MAX, operator},
         command::{Common, CuriaBinary, Site},
-        report::table::{DASH, Table, number, optional},
+        report::{
+            table::{Table, optional},
+            target::Target,
+        },
     },
     measure::{
         load::{Ledger, Shape},
         subject::{Protocol, Subject},
     },
-    verify::nemesis::{faults::Need, network::Place},
 };
 
 const SERVERS: usize = 3;
-/// Keys of every scenario but `catch-up`.
 const KEYS: usize = 16_384;
-/// Load before anything is measured.
-const WARM_UP: Duration = Duration::from_millis(500);
 /// Pause between two looks at the cluster.
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Scenario {
-    /// The leader transfers leadership.
-    Transfer,
-    /// The leader leaves the cluster.
-    Leave,
-    /// The leader gets SIGTERM.
-    Sigterm,
-    /// A new server catches up.
-    CatchUp,
     /// A rolling upgrade from the executable of --before, which is taken back and repeated.
     Upgrade,
-    /// The leader's disk is throttled, and then all disks.
-    SlowDisk,
-    /// The leader's disk is full.
-    FullDisk,
 }
 
 /// Options of the subcommand.
@@ -67,37 +50,21 @@ pub struct Options {
     common: Common,
     #[command(flatten)]
     curia: CuriaBinary,
-    /// Only these scenarios [default: all that the host and the options allow].
-    #[arg(long, value_enum, value_delimiter = ',')]
-    only: Vec<Scenario>,
-    /// The older curia executable that `upgrade` begins with.
-    #[arg(long, value_name = "BINARY", required_if_eq("only", "upgrade"))]
-    before: Option<PathBuf>,
-    /// Leader changes for each of `transfer`, `leave` and `sigterm`.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    rounds: u32,
-    /// Clients of each protocol, each with one write in flight.
+    /// The scenario.
+    #[arg(long, value_enum, default_value = "upgrade")]
+    only: Scenario,
+    /// The older curia executable that the upgrade begins with.
+    #[arg(long, value_name = "BINARY")]
+    before: PathBuf,
+    /// Native clients, each with one write in flight.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
     clients: u16,
-    /// Keys that the new server of `catch-up` must receive.
-    #[arg(long, default_value_t = 1_000_000)]
-    keys: usize,
     /// Length of the keys.
     #[arg(long, default_value_t = 64)]
     key_bytes: usize,
     /// Length of the values.
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
-}
-
-/// The bound that a figure should keep.
-#[derive(Clone, Copy, Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Target {
-    AtMost(f64),
-    AtLeast(f64),
-    /// The figure only explains others.
-    None,
 }
 
 /// One row of the report.
@@ -113,24 +80,12 @@ struct Figure {
 
 impl Figure {
     fn cells(&self) -> Vec<String> {
-        let (target, met) = match self.target {
-            Target::AtMost(bound) => (
-                format!("≤ {}", number(bound)),
-                Some(self.value.is_some_and(|value| value <= bound)),
-            ),
-            Target::AtLeast(bound) => (
-                format!("≥ {}", number(bound)),
-                Some(self.value.is_some_and(|value| value >= bound)),
-            ),
-            Target::None => (DASH.into(), None),
-        };
-        let met = met.map_or(DASH, |met| if met { "yes" } else { "NO" });
         vec![
             self.scenario.clone(),
             self.name.clone(),
             optional(self.value),
-            target,
-            met.into(),
+            self.target.to_string(),
+            self.target.verdict(self.value).into(),
         ]
     }
 }
@@ -188,32 +143,12 @@ impl Run<'_> {
                 .push(format!("{}, {name}: {failures:?}", self.scenario));
         }
     }
-
-    /// Runs a scenario, unless the options or the host rule it out. `place` holds the namespaces, which
-    /// are entered for the first scenario that mounts disks.
-    fn scenario(&mut self, scenario: Scenario, place: &mut Option<Place>) -> Result<()> {
-        let mut meets = |need| place.get_or_insert_with(Place::enter).meets(need);
-        let missing = match (scenario, &self.options.before) {
-            (Scenario::Transfer, _) => return handover::measure(self, handover::Way::Transfer),
-            (Scenario::Leave, _) => return handover::measure(self, handover::Way::Leave),
-            (Scenario::Sigterm, _) => return handover::measure(self, handover::Way::Sigterm),
-            (Scenario::CatchUp, _) => return catch_up::measure(self),
-            (Scenario::Upgrade, Some(before)) => return upgrade::measure(self, before),
-            (Scenario::Upgrade, None) => "--before BINARY",
-            (Scenario::SlowDisk, _) if meets(Need::Throttle) => return disks::measure_slow(self),
-            (Scenario::SlowDisk, _) => "root, loop devices and the I/O controller of cgroups",
-            (Scenario::FullDisk, _) if meets(Need::Disk) => return disks::measure_full(self),
-            (Scenario::FullDisk, _) => "root and loop devices",
-        };
-        self.notes
-            .push(format!("NOT MEASURED: {} needs {missing}.", self.scenario));
-        Ok(())
-    }
 }
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    if let Some(before) = options.before.as_ref().filter(|path| !path.is_file()) {
+    let before = &options.before;
+    if !before.is_file() {
         return Err(Error::Usage(format!(
             "--before {} is not a file: pass the executable of an older curia",
             before.display()
@@ -231,16 +166,9 @@ pub fn run(options: &Options) -> Result<()> {
         figures: Vec::new(),
         notes: Vec::new(),
     };
-    let mut place = None;
-    let result = Scenario::value_variants()
-        .iter()
-        .filter(|scenario| options.only.is_empty() || options.only.contains(scenario))
-        .try_for_each(|scenario| {
-            let value = scenario.to_possible_value().expect("no variant is skipped");
-            run.scenario = value.get_name().into();
-            println!("measuring {}", run.scenario);
-            run.scenario(*scenario, &mut place)
-        });
+    let result = match options.only {
+        Scenario::Upgrade => upgrade::measure(&mut run, before),
+    };
     let mut table = Table::new(
         "Changes of leader and membership under load",
         &["scenario", "figure", "measured", "target", "met"],
@@ -275,29 +203,4 @@ fn settle(cluster: &mut Cluster) -> Result<usize> {
 fn verify(subject: &mut Subject) -> Result<u64> {
     let leader = subject.aim_at_leader()?;
     subject.verify(leader)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_target_is_met_only_by_a_measured_value_within_its_bound() {
-        for (value, target, met) in [
-            (Some(50.0), Target::AtMost(50.0), "yes"),
-            (Some(50.1), Target::AtMost(50.0), "NO"),
-            (None, Target::AtMost(50.0), "NO"),
-            (Some(95.0), Target::AtLeast(95.0), "yes"),
-            (Some(94.0), Target::AtLeast(95.0), "NO"),
-            (Some(1.0), Target::None, DASH),
-        ] {
-            let figure = Figure {
-                scenario: String::new(),
-                name: String::new(),
-                value,
-                target,
-            };
-            assert_eq!(figure.cells()[4], met, "{figure:?}");
-        }
-    }
 }

@@ -1,15 +1,10 @@
-//! Computes gaps and rates from the times at which writes were acknowledged.
+//! Computes gaps from the times at which writes were acknowledged.
 
 use std::{
     collections::BTreeMap,
     ops::Range,
     time::{Duration, Instant},
 };
-
-/// The interval over which a recovered rate is measured.
-const WINDOW: Duration = Duration::from_secs(1);
-/// The resolution of a recovery time.
-const STEP: Duration = Duration::from_millis(100);
 
 /// The number of failed requests, by reason.
 pub type Failures = BTreeMap<String, u64>;
@@ -23,7 +18,7 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Adds the results of other clients, or of a later round.
+    /// Adds the results of other clients.
     pub fn merge(&mut self, other: Self) {
         self.acknowledged.extend(other.acknowledged);
         self.acknowledged.sort();
@@ -44,22 +39,6 @@ impl Timeline {
         let ends = times.iter().chain([&interval.end]);
         let gaps = starts.zip(ends).map(|(start, end)| *end - *start);
         gaps.max().unwrap_or_default()
-    }
-
-    /// Acknowledgements per second.
-    pub fn rate(&self, interval: &Range<Instant>) -> f64 {
-        self.within(interval).len() as f64 / (interval.end - interval.start).as_secs_f64()
-    }
-
-    /// The time from the start of the interval to the end of the first second with at least `rate`. The
-    /// next second must have that rate too, so that a burst does not count.
-    pub fn time_to_reach(&self, rate: f64, interval: &Range<Instant>) -> Option<Duration> {
-        let reached = |start: Instant| self.rate(&(start..start + WINDOW)) >= rate;
-        (0..)
-            .map(|step| interval.start + STEP * step)
-            .take_while(|start| *start + 2 * WINDOW <= interval.end)
-            .find(|start| reached(*start) && reached(*start + WINDOW))
-            .map(|start| start + WINDOW - interval.start)
     }
 }
 
@@ -89,14 +68,5 @@ mod tests {
                 ms(gap)
             );
         }
-    }
-
-    #[test]
-    fn a_burst_is_not_a_recovery() {
-        let zero = Instant::now();
-        let timeline = timeline(zero, (0..1000).chain(4000..8000));
-        let time = |end| timeline.time_to_reach(800.0, &(zero..zero + ms(end)));
-        assert_eq!(time(8000), Some(ms(4800)));
-        assert_eq!(time(5000), None);
     }
 }

@@ -40,7 +40,7 @@ fn phase(
     level: u64,
     action: impl FnOnce(&mut Cluster) -> Result<()>,
 ) -> Result<()> {
-    let (interval, timelines) = under_load(subject, run.options.clients, &[], |cluster| {
+    let (interval, timeline) = under_load(subject, run.options.clients, |cluster| {
         let start = Instant::now();
         action(cluster)?;
         sleep(BETWEEN_RESTARTS);
@@ -58,7 +58,6 @@ fn phase(
     for position in 0..SERVERS {
         subject.verify_own_copy(position)?;
     }
-    let timeline = timelines.native;
     run.record("feature level", found as f64, Target::AtLeast(level as f64));
     run.record(
         "acknowledged writes",

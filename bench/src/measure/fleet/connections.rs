@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// How long a connection or the next answer may take.
-pub const ANSWER_MAX: Duration = Duration::from_secs(60);
+const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// Bytes that one call copies, when the next bytes must be seen.
 const READ_BYTES: usize = 2048;
 /// Bytes that one call discards.
@@ -31,14 +31,12 @@ pub struct Answer {
     pub client: usize,
     /// Status, index and length.
     pub summary: Summary,
-    /// From just before its request was sent.
-    pub latency: Duration,
 }
 
 struct Client {
     stream: TcpStream,
     counter: BodyCounter,
-    sent: Option<Instant>,
+    is_waiting: bool,
 }
 
 /// Keep-alive connections to one server.
@@ -50,13 +48,14 @@ pub struct Clients {
     /// Connections that became readable and have not been read since.
     readable: Vec<usize>,
     buffer: Vec<u8>,
+    /// Requests that have no complete answer yet.
     outstanding: usize,
 }
 
 impl Clients {
-    /// Opens `count` connections.
-    pub fn open(address: SocketAddr, count: usize) -> Result<Self> {
-        let mut this = Self {
+    /// Has no connection yet.
+    pub fn new(address: SocketAddr) -> Result<Self> {
+        Ok(Self {
             address,
             clients: Vec::new(),
             poll: Poll::new().context(|| "create an epoll instance".into())?,
@@ -64,9 +63,7 @@ impl Clients {
             readable: Vec::new(),
             buffer: vec![0; DISCARD_BYTES],
             outstanding: 0,
-        };
-        (0..count).try_for_each(|_| this.connect())?;
-        Ok(this)
+        })
     }
 
     /// Opens one more connection, which gets the next number.
@@ -87,21 +84,16 @@ impl Clients {
         self.clients.push(Client {
             stream: stream.context(doing)?,
             counter: BodyCounter::default(),
-            sent: None,
+            is_waiting: false,
         });
         Ok(())
-    }
-
-    /// Requests that have no complete answer yet.
-    pub fn outstanding(&self) -> usize {
-        self.outstanding
     }
 
     /// Sends a request on an idle connection. The request must fit into the socket's buffer.
     pub fn send(&mut self, client: usize, request: &[u8]) -> Result<()> {
         let client = &mut self.clients[client];
-        let earlier = client.sent.replace(Instant::now());
-        assert!(earlier.is_none(), "one request in flight per connection");
+        assert!(!client.is_waiting, "one request in flight per connection");
+        client.is_waiting = true;
         self.outstanding += 1;
         let sent = client.stream.write_all(request);
         sent.context(|| format!("send a request to {}", self.address))
@@ -161,13 +153,14 @@ impl Clients {
                 break summary;
             }
         };
-        let unasked = || Error::Server(format!("{address} sent an answer to no request"));
-        let sent = client.sent.take().ok_or_else(unasked)?;
+        if !std::mem::take(&mut client.is_waiting) {
+            let why = format!("{address} sent an answer to no request");
+            return Err(Error::Server(why));
+        }
         self.outstanding -= 1;
         Ok(Some(Answer {
             client: number,
             summary,
-            latency: sent.elapsed(),
         }))
     }
 }
@@ -182,7 +175,8 @@ mod tests {
     fn large_answers_are_counted_to_their_last_byte_and_a_closed_connection_is_an_error() {
         const BYTES: usize = DISCARD_BYTES + 12_345;
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut clients = Clients::open(listener.local_addr().unwrap(), 1).unwrap();
+        let mut clients = Clients::new(listener.local_addr().unwrap()).unwrap();
+        clients.connect().unwrap();
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             for index in 1..=2 {
@@ -199,7 +193,7 @@ mod tests {
             clients.send(0, b"?").unwrap();
             let summary = clients.answer().unwrap().summary;
             assert_eq!((summary.index, summary.body_bytes), (index, BYTES));
-            assert_eq!(clients.outstanding(), 0);
+            assert_eq!(clients.outstanding, 0);
         }
         clients.send(0, b"?").unwrap();
         let error = clients.answer().unwrap_err().to_string();
