@@ -19,6 +19,7 @@
 //! | [`measure::floor`] | the hardware limit, with no engine code |
 //! | [`measure::counters`], [`measure::slice`], [`measure::subject`] | the cost of a slice of load; the cluster being measured |
 //! | [`measure::pauses`] | the times in which a machine runs nothing |
+//! | [`measure::run`] | one run of a benchmark: its clusters, its scenarios in turns, and its report |
 //! | [`measure::runner`] | the loop that alternates between subjects, and its medians |
 //! | [`measure::start`] | the common start of a generator's threads |
 //! | [`measure::plot`] | SVG plots of stored reports |

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Result,
     harness::{
-        cluster::{Cluster, Product, curia},
-        process::{ProcessSample, cpu_ns, own_cpu_ns},
+        cluster::{Cluster, Product},
+        process::{ProcessSample, own_cpu_ns},
         volume::{DiskSample, Volume},
     },
     measure::{load::Outcome, slice::Slice, threads::Threads},
@@ -29,7 +29,6 @@ pub struct Meter {
     servers: Vec<i32>,
     /// The servers' names, if their threads are counted.
     names: Vec<String>,
-    agents: Vec<i32>,
     volume: Option<Volume>,
 }
 
@@ -38,7 +37,6 @@ pub struct Meter {
 struct Counters {
     processes: BTreeMap<i32, ProcessSample>,
     threads: Threads,
-    agents_cpu_ns: Option<u64>,
     disk: Option<DiskSample>,
 }
 
@@ -73,8 +71,6 @@ pub struct Cost {
     /// The same by thread; empty if that was not measured.
     #[serde(skip)]
     pub threads: Threads,
-    /// CPU time of the client agents, nanoseconds.
-    pub agents_cpu_ns: Option<u64>,
     /// CPU time of the load generator, nanoseconds.
     pub generator_cpu_ns: u64,
     /// Context switches of all tasks of all servers.
@@ -111,12 +107,6 @@ impl Meter {
         Self { names, ..self }
     }
 
-    /// Also counts the client agents with these process ids.
-    #[must_use]
-    pub fn with_agents(self, agents: Vec<i32>) -> Self {
-        Self { agents, ..self }
-    }
-
     /// Also counts the disk.
     #[must_use]
     pub fn with_disk(self, volume: &Volume) -> Self {
@@ -150,9 +140,6 @@ impl Meter {
         counters.disk = self.volume.as_ref().and_then(Volume::sample);
         for &pid in &self.servers {
             counters.processes.insert(pid, ProcessSample::of(pid)?);
-        }
-        for &pid in &self.agents {
-            *counters.agents_cpu_ns.get_or_insert(0) += cpu_ns(pid)?;
         }
         let named = self.names.iter().cloned().zip(self.servers.iter().copied());
         counters.threads = Threads::of(named)?;
@@ -201,13 +188,21 @@ impl Metrics {
     }
 }
 
-/// The bytes that a cluster of curia has written to format log segments. A segment counts when it is complete.
+/// The bytes that a cluster has written to format log segments, if it is curia's. A segment counts when it is complete.
 pub fn formatted_bytes(cluster: &Cluster) -> Option<u64> {
-    let of = |node| curia::metrics(node, METRICS_MAX).ok()?.get(FORMATTED_GAUGE);
+    if !matches!(cluster.product(), Product::Curia(_)) {
+        return None;
+    }
+    let of = |position| {
+        cluster
+            .metrics(position, METRICS_MAX)
+            .ok()?
+            .get(FORMATTED_GAUGE)
+    };
     cluster
-        .nodes()
-        .iter()
-        .map(|node| Some(of(node)? as u64))
+        .running()
+        .into_iter()
+        .map(|position| Some(of(position)? as u64))
         .sum()
 }
 
@@ -223,7 +218,6 @@ impl Counters {
         let mut cost = Cost {
             flushes: disk(|d| d.flushes),
             disk_bytes: disk(|d| d.written_bytes),
-            agents_cpu_ns: delta(self.agents_cpu_ns, earlier.agents_cpu_ns),
             threads: self.threads.since(&earlier.threads),
             ..Cost::default()
         };
@@ -247,7 +241,6 @@ impl Cost {
         self.context_switches += other.context_switches;
         self.block_layer_bytes += other.block_layer_bytes;
         self.threads.merge(&other.threads);
-        add(&mut self.agents_cpu_ns, other.agents_cpu_ns);
         add(&mut self.flushes, other.flushes);
         add(&mut self.disk_bytes, other.disk_bytes);
         add(&mut self.log_batches, other.log_batches);
@@ -307,10 +300,8 @@ mod tests {
         let plain = cost(Meter::of(own.clone()));
         assert!((1_000_000..=plain.cpu_ns).contains(&plain.generator_cpu_ns));
         assert!(plain.threads.ranked().is_empty());
-        assert_eq!((plain.agents_cpu_ns, plain.flushes), (None, None));
-        let meter = Meter::of(own.clone()).with_agents(own);
-        let detailed = cost(meter.with_threads(|at| format!("server-{at}")));
-        assert!(detailed.agents_cpu_ns >= Some(1_000_000));
+        assert_eq!(plain.flushes, None);
+        let detailed = cost(Meter::of(own).with_threads(|at| format!("server-{at}")));
         assert!(detailed.threads.ranked()[0].0.starts_with("server-0 "));
     }
 

@@ -3,12 +3,14 @@
 pub mod commands;
 pub mod counters;
 pub mod dns;
+pub mod first_commit;
 pub mod fleet;
 pub mod floor;
 pub mod host;
 pub mod load;
 pub mod pauses;
 pub mod plot;
+pub mod run;
 pub mod runner;
 pub mod slice;
 pub mod start;

@@ -6,7 +6,7 @@
 use serde::Serialize;
 
 use crate::{
-    harness::report::table::optional,
+    harness::report::table::{Cells, cells},
     measure::{
         counters::Cost,
         load::{Outcome, quantile_ms},
@@ -96,18 +96,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// Columns of [`Self::cells`].
-    pub const COLUMNS: &[&str] = &[
-        "per s",
-        "p50 ms",
-        "p99 ms",
-        "CPU µs",
-        "mean CPU µs",
-        "generator µs",
-    ];
-    /// Columns of [`Self::ratio_cells`].
-    pub const RATIO_COLUMNS: &[&str] = &["per s", "p50", "p99", "CPU per op"];
-    /// What a report says about these columns.
+    /// What a report says about its cells.
     pub const NOTE: &str = "Figures are medians of the slices, except that `p99 ms` and the mean cover all \
         requests. A ratio is the median of the rounds' ratios.";
 
@@ -126,22 +115,25 @@ impl Figures {
     }
 
     /// The figures as table cells.
-    pub fn cells(&self) -> [String; 6] {
-        [
-            self.rate,
-            self.p50_ms,
-            self.p99_ms,
-            self.cpu_us,
-            self.mean_cpu_us,
-            self.generator_cpu_us,
-        ]
-        .map(optional)
+    pub fn cells(&self) -> Cells {
+        cells! {
+            "per s" => self.rate,
+            "p50 ms" => self.p50_ms,
+            "p99 ms" => self.p99_ms,
+            "CPU µs" => self.cpu_us,
+            "mean CPU µs" => self.mean_cpu_us,
+            "generator µs" => self.generator_cpu_us,
+        }
     }
 
     /// The median ratios of `slices` to `base`, as table cells.
-    pub fn ratio_cells(slices: &[Slice], base: &[Slice]) -> [String; 4] {
-        [Slice::rate, Slice::p50_ms, Slice::p99_ms, Slice::cpu_us]
-            .map(|figure| optional(ratios(slices, base, figure).median()))
+    pub fn ratio_cells(slices: &[Slice], base: &[Slice]) -> Cells {
+        cells! {
+            "per s" => ratios(slices, base, Slice::rate).median(),
+            "p50" => ratios(slices, base, Slice::p50_ms).median(),
+            "p99" => ratios(slices, base, Slice::p99_ms).median(),
+            "CPU per op" => ratios(slices, base, Slice::cpu_us).median(),
+        }
     }
 }
 
@@ -162,16 +154,20 @@ mod tests {
         slice
     }
 
+    fn texts(cells: Cells) -> Vec<String> {
+        cells.into_iter().map(|(_, text)| text).collect()
+    }
+
     #[test]
     fn a_slow_slice_shows_only_in_the_tail_and_the_mean() {
         let ours = [1000, 250, 1000].map(slice);
         let theirs = [250; 3].map(slice);
         assert_eq!(
-            Figures::of(&ours).cells(),
+            texts(Figures::of(&ours).cells()),
             ["500.0", "2.00", "8.00", "8.00", "10.7", "1.00"]
         );
         assert_eq!(
-            Figures::ratio_cells(&ours, &theirs),
+            texts(Figures::ratio_cells(&ours, &theirs)),
             ["4.00", "0.250", "0.250", "0.250"]
         );
     }
@@ -179,7 +175,7 @@ mod tests {
     #[test]
     fn a_slice_without_a_success_has_only_a_rate() {
         assert_eq!(
-            Figures::of(&[slice(0)]).cells(),
+            texts(Figures::of(&[slice(0)]).cells()),
             ["0", "–", "–", "–", "–", "–"]
         );
     }

@@ -26,7 +26,7 @@ use crate::{
         load::{
             Consistency, Dialect, Frames, Grpc, Http, KvCalls, Ledger, Load, Mux, Op, Outcome,
             Rung, Sessions, Shape, Until, Unwatched, Watch, nats::Nats, oxia::Oxia,
-            read_back::Reader, zookeeper::ZooKeeper,
+            read_back::Reader, rung, zookeeper::ZooKeeper,
         },
         slice::Slice,
     },
@@ -104,20 +104,8 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Starts a cluster, waits until it is ready, and aims at its leader.
+    /// Starts a cluster, waits until it is ready, and aims at its leader. Peers ignore `flags`.
     pub fn start(
-        product: Product,
-        protocol: Protocol,
-        servers: usize,
-        shape: Shape,
-        place: &Place<'_>,
-    ) -> Result<Self> {
-        let flags = curia::Flags::default();
-        Self::start_with(product, &flags, protocol, servers, shape, place)
-    }
-
-    /// The same with other flags for curia's servers.
-    pub fn start_with(
         product: Product,
         flags: &curia::Flags,
         protocol: Protocol,
@@ -267,27 +255,13 @@ impl Subject {
     /// Runs load in which every request must succeed.
     pub fn drive_without_failure(&mut self, rung: &Rung, watch: &mut dyn Watch) -> Result<Outcome> {
         let outcome = self.drive(rung, watch)?;
-        if outcome.failed() > 0 {
-            let what = format!("requests failed: {:?}", outcome.errors);
-            return Err(self.cluster.failure(&what));
-        }
-        Ok(outcome)
+        self.cluster.check_succeeded(&outcome).map(|()| outcome)
     }
 
     /// Writes every key once. Failures are an error: a fill has to be whole.
     pub fn fill(&mut self, watch: &mut dyn Watch) -> Result<Outcome> {
-        self.fill_with(FILL_IN_FLIGHT, watch)
-    }
-
-    /// The same with `in_flight` requests in flight.
-    pub fn fill_with(&mut self, in_flight: usize, watch: &mut dyn Watch) -> Result<Outcome> {
         self.ledger.start_fill();
-        let rung = Rung {
-            op: Op::Put,
-            consistency: Consistency::Default,
-            in_flight,
-            until: Until::Requests(u64::MAX),
-        };
+        let rung = rung(Op::Put, FILL_IN_FLIGHT, Until::Requests(u64::MAX));
         let outcome = self.drive_without_failure(&rung, watch);
         self.ledger.end_fill();
         outcome
@@ -302,10 +276,20 @@ impl Subject {
         Ok(())
     }
 
-    /// Reads every acknowledged key back, exactly (`consistent`), through one server. Returns how
+    /// Reads every acknowledged key back, exactly (`consistent`), through the leader. Returns how
     /// many were found; a lost, damaged or invented value is [`Error::Violation`].
-    pub fn verify(&mut self, through: usize) -> Result<u64> {
-        self.check(through, Consistency::Consistent)
+    pub fn verify(&mut self) -> Result<u64> {
+        let leader = self.aim_at_leader()?;
+        self.check(leader, Consistency::Consistent)
+    }
+
+    /// The same, and then waits until each server's own copy holds these keys.
+    pub fn verify_everywhere(&mut self) -> Result<u64> {
+        let found = self.verify()?;
+        for position in 0..self.cluster.nodes().len() {
+            self.verify_own_copy(position)?;
+        }
+        Ok(found)
     }
 
     /// Waits until the server's own copy (`stale`) holds everything acknowledged.
@@ -364,15 +348,20 @@ impl Place<'_> {
         }
     }
 
-    /// Starts a cluster here. Its servers are not ready yet.
-    pub fn start(&self, product: Product, flags: &curia::Flags, servers: usize) -> Result<Cluster> {
-        let mut cluster = Cluster::new(
+    /// A cluster here, whose servers have not been started.
+    pub fn cluster(&self, product: Product, servers: usize) -> Result<Cluster> {
+        Cluster::new(
             product,
             servers,
             self.network,
             self.data_dir,
             self.keep_data,
-        )?;
+        )
+    }
+
+    /// Starts a cluster here. Its servers are not ready yet.
+    pub fn start(&self, product: Product, flags: &curia::Flags, servers: usize) -> Result<Cluster> {
+        let mut cluster = self.cluster(product, servers)?;
         cluster.start_all(flags)?;
         Ok(cluster)
     }

@@ -12,8 +12,6 @@ use crate::{Result, harness::process};
 pub struct Threads {
     /// Label and nanoseconds by thread id.
     by_id: BTreeMap<i32, (String, u64)>,
-    /// Nanoseconds of all threads, including those that have exited.
-    pub total_ns: u64,
 }
 
 impl Threads {
@@ -21,7 +19,6 @@ impl Threads {
     pub fn of(processes: impl IntoIterator<Item = (String, i32)>) -> Result<Self> {
         let mut all = Self::default();
         for (process, pid) in processes {
-            all.total_ns += process::cpu_ns(pid)?;
             for (id, (name, ns)) in process::threads(pid)? {
                 all.by_id.insert(id, (format!("{process} {name}"), ns));
             }
@@ -29,18 +26,9 @@ impl Threads {
         Ok(all)
     }
 
-    /// Up to now, of the threads of this process that have `name`.
-    pub fn own(name: &str) -> Result<Self> {
-        let mut by_id = process::threads(std::process::id() as i32)?;
-        by_id.retain(|_, thread| thread.0 == name);
-        let total_ns = by_id.values().map(|thread| thread.1).sum();
-        Ok(Self { by_id, total_ns })
-    }
-
     /// The time since `earlier`.
     #[must_use]
     pub fn since(mut self, earlier: &Self) -> Self {
-        self.total_ns -= earlier.total_ns;
         for (id, (_, ns)) in &mut self.by_id {
             *ns = ns.saturating_sub(earlier.by_id.get(id).map_or(0, |thread| thread.1));
         }
@@ -49,7 +37,6 @@ impl Threads {
 
     /// Adds the time of another interval.
     pub fn merge(&mut self, other: &Self) {
-        self.total_ns += other.total_ns;
         for (id, (label, ns)) in &other.by_id {
             self.by_id.entry(*id).or_insert((label.clone(), 0)).1 += ns;
         }
@@ -77,7 +64,6 @@ mod tests {
         let entry = |&(id, ns): &(i32, u64)| (id, (format!("t{id}"), ns));
         Threads {
             by_id: times.iter().map(entry).collect(),
-            total_ns: times.iter().map(|(_, ns)| ns).sum(),
         }
     }
 
@@ -87,7 +73,6 @@ mod tests {
         assert_eq!(sum.ranked(), [("t1", 30), ("t2", 20)]);
         sum.merge(&threads(&[(2, 15), (3, 1)]));
         assert_eq!(sum.ranked(), [("t2", 35), ("t1", 30), ("t3", 1)]);
-        assert_eq!(sum.total_ns, 66);
     }
 
     #[test]

@@ -28,6 +28,7 @@ use std::{
 
 use curia_harness::{Agent, flags, poll};
 pub use curia_harness::{PATIENCE as READY_MAX, network::own_network};
+use curia_load::Outcome;
 use secured::{Credentials, SERVER_NAME, Secured};
 use server::Server;
 
@@ -521,6 +522,27 @@ impl Cluster {
     pub fn check_alive(&mut self) -> Result<()> {
         let mut all = self.servers.iter_mut().chain(&mut self.coordinator);
         all.try_for_each(Server::check_alive)
+    }
+
+    /// `Err` with the servers' logs if a request of `outcome` has failed.
+    pub fn check_succeeded(&self, outcome: &Outcome) -> Result<()> {
+        if outcome.failed() > 0 {
+            return Err(self.failure(&format!("requests failed: {:?}", outcome.errors)));
+        }
+        Ok(())
+    }
+
+    /// `Err` unless the server at `position` leads all `shards`.
+    pub fn check_leads_all(&self, position: usize, shards: u16) -> Result<()> {
+        let metrics = self.metrics(position, operator::ANSWER_MAX)?;
+        let led = metrics.get("curia.raft.shards_led").unwrap_or_default();
+        if led != f64::from(shards) {
+            let name = self.nodes[position].name();
+            return Err(self.failure(&format!(
+                "{name} leads {led} of {shards} shards, and the figures need all: repeat on a quieter machine"
+            )));
+        }
+        Ok(())
     }
 
     /// An error with the last lines that each server wrote.

@@ -34,6 +34,7 @@ use table::Table;
 use crate::{
     Context, Error, Result,
     harness::machine::{Machine, command_line, today},
+    measure::slice::Slice,
 };
 
 const ABOUT_LATENCIES: &str = "Servers and load generator share these cores. Latencies in \
@@ -89,8 +90,11 @@ impl Report {
         self.plots.push((file_name, svg));
     }
 
-    /// Adds a table; it is printed as well.
+    /// Adds a table, unless it has no rows; it is printed as well.
     pub fn table(&mut self, table: Table) {
+        if table.is_empty() {
+            return;
+        }
         println!("\n{}", table.render());
         self.tables.push(table);
     }
@@ -119,6 +123,11 @@ impl Report {
     /// Adds a histogram of nanoseconds under a tag, e.g. `curia-native-put-n3-c256`.
     pub fn histogram(&mut self, tag: impl Into<String>, histogram: &Histogram<u64>) {
         self.histograms.push((tag.into(), histogram.clone()));
+    }
+
+    /// The same for the latencies of all `slices` together.
+    pub fn latencies(&mut self, tag: impl Into<String>, slices: &[Slice]) {
+        self.histogram(tag, &Slice::total(slices).outcome.latency);
     }
 
     /// The content of `raw.json`.

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::table::{DASH, Table, ms, number, optional};
+use super::table::{Cells, Table, cells, ms, number};
 use crate::{
     harness::quorum::{quorum, tolerance},
     measure::{
         counters::Cost,
-        load::{Consistency, Op},
-        runner::median,
+        load::{Consistency, Op, Rung, Shape},
+        runner::{median, ratios},
         slice::Slice,
     },
 };
@@ -57,17 +57,14 @@ impl Percentiles {
     }
 
     /// The five latency cells, milliseconds.
-    pub fn cells(&self) -> [String; 5] {
-        match self.count {
-            0 => [(); 5].map(|()| DASH.into()),
-            _ => [
-                self.p50_ns,
-                self.p90_ns,
-                self.p99_ns,
-                self.p999_ns,
-                self.max_ns,
-            ]
-            .map(ms),
+    pub fn cells(&self) -> Cells {
+        let cell = |ns| (self.count > 0).then(|| ms(ns));
+        cells! {
+            "p50" => cell(self.p50_ns),
+            "p90" => cell(self.p90_ns),
+            "p99" => cell(self.p99_ns),
+            "p99.9" => cell(self.p999_ns),
+            "max ms" => cell(self.max_ns),
         }
     }
 }
@@ -112,40 +109,13 @@ pub struct Row {
     pub floor_ratio: Option<f64>,
 }
 
-/// Columns of [`Row::cells`].
-pub const COLUMNS: &[&str] = &[
-    "product",
-    "servers",
-    "quorum",
-    "may fail",
-    "in flight",
-    "op",
-    "per s",
-    "p50",
-    "p90",
-    "p99",
-    "p99.9",
-    "max ms",
-    "CPU s/1000",
-    "generator s/1000",
-    "flushes",
-    "log bytes",
-    "zero-fill",
-    "disk bytes",
-    "switches",
-    "elections",
-    "floor p50",
-    "× floor",
-    "remarks",
-];
-
 impl Row {
     /// The figures of one rung on `servers` servers.
     pub fn new(
         subject: String,
         servers: usize,
-        rung: &crate::measure::load::Rung,
-        shape: crate::measure::load::Shape,
+        rung: &Rung,
+        shape: Shape,
         slices: &[Slice],
     ) -> Self {
         let total = Slice::total(slices);
@@ -170,18 +140,24 @@ impl Row {
         }
     }
 
+    /// Enters the `floors` that took turns with its `slices`.
+    pub fn set_floor(&mut self, slices: &[Slice], floors: &[Slice]) {
+        self.floor_p50_ns = Some(Percentiles::of_slices(floors).p50_ns);
+        self.floor_ratio = ratios(slices, floors, Slice::p50_ms).median();
+    }
+
+    /// `put`, or `get` and its consistency mode.
+    fn op_name(&self) -> String {
+        match self.op {
+            Op::Put => "put".into(),
+            Op::Get => format!("get {:?}", self.consistency).to_lowercase(),
+        }
+    }
+
     /// Name of its histogram.
     pub fn tag(&self) -> String {
-        let op = match self.op {
-            Op::Put => "put".into(),
-            Op::Get => format!("get-{:?}", self.consistency).to_lowercase(),
-        };
-        format!(
-            "{}-{op}-n{}-c{}",
-            self.subject.replace(' ', "-"),
-            self.servers,
-            self.in_flight
-        )
+        let name = format!("{} {}", self.subject, self.op_name()).replace(' ', "-");
+        format!("{name}-n{}-c{}", self.servers, self.in_flight)
     }
 
     /// A figure per success; `None` if it was not measured.
@@ -195,43 +171,39 @@ impl Row {
         self.per_success(Some(self.cost.cpu_ns)).map(|ns| ns / 1e6)
     }
 
-    /// The cells under [`COLUMNS`].
-    pub fn cells(&self) -> Vec<String> {
-        let [p50, p90, p99, p999, max] = self.latency.cells();
-        let op = match self.op {
-            Op::Put => "put".into(),
-            Op::Get => format!("get {:?}", self.consistency).to_lowercase(),
+    /// Its cells in a [`ladder`].
+    pub fn cells(&self) -> Cells {
+        let cost = &self.cost;
+        let generator_ns = self.per_success(Some(cost.generator_cpu_ns));
+        let load = cells! {
+            "product" => self.subject,
+            "servers" => self.servers,
+            "quorum" => self.quorum,
+            "may fail" => self.tolerance,
+            "in flight" => self.in_flight,
+            "op" => self.op_name(),
+            "per s" => self.rate,
         };
-        vec![
-            self.subject.clone(),
-            self.servers.to_string(),
-            self.quorum.to_string(),
-            self.tolerance.to_string(),
-            self.in_flight.to_string(),
-            op,
-            number(self.rate),
-            p50,
-            p90,
-            p99,
-            p999,
-            max,
-            optional(self.cpu_s_per_1000()),
-            optional(
-                self.per_success(Some(self.cost.generator_cpu_ns))
-                    .map(|ns| ns / 1e6),
-            ),
-            optional(self.per_success(self.cost.flushes)),
-            optional(self.per_success(self.cost.log_bytes)),
-            optional(self.per_success(self.cost.zero_fill_bytes)),
-            optional(self.per_success(self.cost.disk_bytes)),
-            optional(self.per_success(Some(self.cost.context_switches))),
-            self.cost
-                .elections
-                .map_or_else(|| DASH.into(), |n| n.to_string()),
-            self.floor_p50_ns.map_or_else(|| DASH.into(), ms),
-            optional(self.floor_ratio),
-            self.remarks(),
-        ]
+        let costs = cells! {
+            "CPU s/1000" => self.cpu_s_per_1000(),
+            "generator s/1000" => generator_ns.map(|ns| ns / 1e6),
+            "flushes" => self.per_success(cost.flushes),
+            "log bytes" => self.per_success(cost.log_bytes),
+            "zero-fill" => self.per_success(cost.zero_fill_bytes),
+            "disk bytes" => self.per_success(cost.disk_bytes),
+            "switches" => self.per_success(Some(cost.context_switches)),
+            "elections" => cost.elections,
+            "floor p50" => self.floor_p50_ns.map(ms),
+            "× floor" => self.floor_ratio,
+            "remarks" => self.remarks(),
+        };
+        [load, self.latency.cells(), costs].concat()
+    }
+
+    /// Its rate, median and remarks, for a line that shows progress.
+    pub fn summary(&self) -> String {
+        let (rate, p50) = (number(self.rate), ms(self.latency.p50_ns));
+        format!("{rate}/s, p50 {p50} ms {}", self.remarks())
     }
 
     /// What makes the row not comparable; empty for a clean one.
@@ -250,9 +222,9 @@ impl Row {
 
 /// A table of rows.
 pub fn ladder(title: impl Into<String>, rows: &[Row]) -> Table {
-    let mut table = Table::new(title, COLUMNS);
+    let mut table = Table::new(title, &[]);
     for row in rows {
-        table.row(row.cells());
+        table.push(row.cells());
     }
     table.drop_empty_columns();
     table
@@ -263,7 +235,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::measure::load::{Outcome, Rung, Shape, Until};
+    use crate::measure::load::{Outcome, Until, rung};
 
     fn row(elections: u64, failures: u64) -> Row {
         let mut outcome = Outcome::default();
@@ -280,12 +252,7 @@ mod tests {
             elections: Some(elections),
             ..Cost::default()
         };
-        let rung = Rung {
-            op: Op::Put,
-            consistency: Consistency::Default,
-            in_flight: 256,
-            until: Until::Requests(1),
-        };
+        let rung = rung(Op::Put, 256, Until::Requests(1));
         let shape = Shape {
             key_bytes: 64,
             value_bytes: 256,

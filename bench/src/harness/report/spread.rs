@@ -27,11 +27,6 @@ impl Spread {
         Some((self.0[(self.0.len() - 1) / 2] + upper) / 2.0)
     }
 
-    /// The arithmetic mean.
-    pub fn mean(&self) -> Option<f64> {
-        (!self.0.is_empty()).then(|| self.0.iter().sum::<f64>() / self.0.len() as f64)
-    }
-
     /// The least and the greatest value.
     pub fn range(&self) -> Option<(f64, f64)> {
         Some((*self.0.first()?, *self.0.last()?))

@@ -1,5 +1,48 @@
 //! Formats tables as Markdown with padded cells, readable both in a terminal and in a file.
 
+use super::spread::Spread;
+
+/// The cells of one row, each with its column.
+pub type Cells = Vec<(&'static str, String)>;
+
+/// Makes [`Cells`] from `"column" => value` pairs. Each value is a [`Cell`].
+macro_rules! cells {
+    ($($column:expr => $value:expr),* $(,)?) => {{
+        use $crate::harness::report::table::Cell as _;
+        vec![$(($column, $value.text())),*]
+    }};
+}
+pub(crate) use cells;
+
+/// A value that a table can show.
+pub trait Cell {
+    /// Its text.
+    fn text(&self) -> String;
+}
+
+impl Cell for f64 {
+    fn text(&self) -> String {
+        number(*self)
+    }
+}
+
+impl<T: Cell> Cell for Option<T> {
+    fn text(&self) -> String {
+        self.as_ref().map_or_else(|| DASH.into(), T::text)
+    }
+}
+
+macro_rules! displayed_cells {
+    ($($kind:ty),*) => {$(
+        impl Cell for $kind {
+            fn text(&self) -> String {
+                self.to_string()
+            }
+        }
+    )*};
+}
+displayed_cells!(&str, String, u16, u32, u64, usize, Spread);
+
 /// A titled table of text cells.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
@@ -23,6 +66,16 @@ impl Table {
     pub fn row(&mut self, cells: Vec<String>) {
         assert_eq!(cells.len(), self.columns.len(), "a cell for each column");
         self.rows.push(cells);
+    }
+
+    /// Adds a row that names its columns. The first row sets those of a table that has none.
+    pub fn push(&mut self, cells: Cells) {
+        let (columns, row): (Vec<_>, Vec<_>) = cells.into_iter().unzip();
+        if self.columns.is_empty() {
+            self.columns = columns.iter().map(|column| column.to_string()).collect();
+        }
+        assert_eq!(columns, self.columns, "all rows have the same columns");
+        self.rows.push(row);
     }
 
     /// Whether it has no rows.
@@ -133,6 +186,17 @@ mod tests {
         assert_eq!(
             table.render(),
             "**T**\n\n|  a | commits/s |\n|---:|----------:|\n|  1 |   123,456 |\n| 10 |     0.500 |\n"
+        );
+    }
+
+    #[test]
+    fn named_cells_give_the_columns() {
+        let mut table = Table::default();
+        table.push(cells! { "n" => 2_000_usize, "ms" => Some(0.5_f64) });
+        table.push(cells! { "n" => "all", "ms" => None::<f64> });
+        assert_eq!(
+            table.render(),
+            "|    n |    ms |\n|-----:|------:|\n| 2000 | 0.500 |\n|  all |     – |\n"
         );
     }
 

@@ -12,14 +12,12 @@ use serde_json::json;
 use crate::{
     Context, Error, Result,
     harness::{
-        command::{Common, CuriaBinary, CuriaFlags, Progress},
+        command::{Common, CuriaBinary, CuriaFlags},
         delay::DelayedNetwork,
         http::{self, Connection},
-        report::{
-            spread::Spread,
-            table::{Table, optional},
-        },
+        report::{spread::Spread, table::cells},
     },
+    measure::run::Run,
 };
 
 const SERVERS: usize = 3;
@@ -58,51 +56,36 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     let product = options.curia.product()?;
     let network = DelayedNetwork::enter(Duration::from_millis(options.round_trip_ms) / 2)?;
-    let site = options.common.site()?;
-    let mut report = options.common.report("distance", &site);
-    let mut progress = Progress::new();
-    progress.say("start the servers, and write the keys");
-    let mut cluster = site
-        .place()
-        .start(product, &options.server.flags, SERVERS)?;
+    let mut run = Run::new(&options.common, "distance")?;
+    let mut cluster = run.cluster(0, &product, &options.server.flags, SERVERS)?;
     let leader = cluster.wait_ready()?;
     let addresses = cluster.http_addresses();
     fill(addresses[leader])?;
     network.delay_between(&Vec::from_iter(cluster.nodes().iter().map(|node| node.ip)))?;
     thread::sleep(SETTLE);
-    let mut table = Table::new(
-        format!(
-            "reads over HTTP, with {} ms between {SERVERS} servers",
-            options.round_trip_ms
-        ),
-        &["read", "in flight", "at", "median ms"],
-    );
+    let round_trip_ms = options.round_trip_ms;
+    let title = format!("reads over HTTP, with {round_trip_ms} ms between {SERVERS} servers");
     for (name, path, clients) in READS {
         for (role, position) in [("leader", leader), ("follower", (leader + 1) % SERVERS)] {
-            progress.say(format!("{name} at the {role}, {clients} in flight"));
+            run.progress
+                .say(format!("{name} at the {role}, {clients} in flight"));
             let duration = Duration::from_secs(options.seconds);
             let median_ms = times_ms(addresses[position], path, clients, duration)?.median();
-            report.raw(
+            run.report.raw(
                 &json!({"read": name, "in_flight": clients, "at": role, "median_ms": median_ms}),
             );
-            table.row(vec![
-                name.into(),
-                clients.to_string(),
-                role.into(),
-                optional(median_ms),
-            ]);
+            let cells = cells! { "read" => name, "in flight" => clients, "at" => role, "median ms" => median_ms };
+            run.row(&title, cells);
         }
     }
     if cluster.wait_ready()? != leader {
         return Err(cluster.failure("the leader has changed during the measurement"));
     }
-    progress.clear();
-    report.table(table);
-    report.note(format!(
+    run.note(format!(
         "The listing has {LISTED_KEYS} keys with values of {} bytes.",
         VALUE.len()
     ));
-    options.common.finish(&report)
+    run.finish()
 }
 
 fn exchange(connection: &mut Connection, request: &[u8]) -> Result<()> {

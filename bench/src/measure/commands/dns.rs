@@ -11,13 +11,14 @@ use serde::Serialize;
 use crate::{
     Error, Result,
     harness::{
-        command::{BesideConsul, Common, Progress},
-        report::table::{Table, optional},
+        command::{BesideConsul, Common},
+        report::table::{cells, optional},
     },
     measure::{
         dns::{INSTANCES, NameServer, Scenario},
+        run::{Run, chosen},
         runner::Runner,
-        slice::{Figures, Slice},
+        slice::Figures,
     },
 };
 
@@ -76,67 +77,49 @@ pub fn run(options: &Options) -> Result<()> {
     }
     let mut products = vec![options.products.curia()?];
     products.extend(options.products.consul()?);
-    let site = options.common.site()?;
-    let mut report = options.common.report("dns", &site);
-    let mut progress = Progress::new();
+    let (flags, services) = (&options.products.flags, options.services);
+    let mut run = Run::new(&options.common, "dns")?;
     let mut subjects = Vec::new();
-    for product in &products {
-        progress.say(format!("{}: register the catalog", product.name()));
-        let place = site.place().beside(subjects.len());
-        let cluster = place.start(product.clone(), &options.products.flags, options.servers)?;
-        subjects.push(NameServer::load(cluster, options.services)?);
+    for (at, product) in products.iter().enumerate() {
+        let cluster = run.cluster(at, product, flags, options.servers)?;
+        subjects.push(NameServer::load(cluster, services)?);
+        run.note(format!("{}: {}.", product.name(), product.version()));
     }
-    let scenarios = match options.only.is_empty() {
-        true => Scenario::value_variants(),
-        false => &options.only,
-    };
     let title = format!("DNS lookups over UDP of a service of {INSTANCES} instances");
-    let columns = [&["scenario", "in flight", "subject"], Figures::COLUMNS].concat();
-    let mut figures = Table::new(title, &columns);
-    let columns = [&["scenario", "in flight"], Figures::RATIO_COLUMNS].concat();
-    let mut ratios = Table::new("curia ÷ consul: above 1 more, below 1 less", &columns);
     let runner = Runner::new(options.rounds as usize).with_warm_up();
     let time = Duration::from_secs_f64(options.seconds / f64::from(options.rounds));
-    for &scenario in scenarios {
+    for &scenario in chosen(&options.only, Scenario::value_variants()) {
         for &in_flight in &options.in_flight {
-            let label = [scenario.name(), in_flight.to_string()];
-            progress.say(format!("{}, {in_flight} in flight", label[0]));
-            let measured = runner.run(subjects.len(), |step| {
-                subjects[step.subject].measure(scenario, in_flight, time)
+            let name = format!("{}-{in_flight}", scenario.name());
+            let measured = run.alternate(&name, runner, &mut subjects, |subject| {
+                subject.measure(scenario, in_flight, time)
             })?;
+            let label = cells! { "scenario" => scenario.name(), "in flight" => in_flight };
             for (product, slices) in products.iter().zip(&measured) {
-                let row = Row {
+                let (subject, figures) = (product.name(), Figures::of(slices));
+                let tag = format!("{subject}-{name}");
+                run.progress
+                    .line(format!("{tag}: {}/s", optional(figures.rate)));
+                run.report.latencies(tag, slices);
+                run.report.raw(&Row {
                     scenario,
-                    subject: product.name(),
+                    subject,
                     servers: options.servers,
                     in_flight,
-                    figures: Figures::of(slices),
-                };
-                let tag = format!("{}-{}", row.subject, label.join("-"));
-                progress.line(format!("{tag}: {}/s", optional(row.figures.rate)));
-                report.histogram(tag, &Slice::total(slices).outcome.latency);
-                report.raw(&row);
-                figures.row([&label[..], &[row.subject.into()], &row.figures.cells()].concat());
+                    figures,
+                });
+                let subject = cells! { "subject" => subject };
+                run.row(&title, [label.clone(), subject, figures.cells()].concat());
             }
             if let [curia, consul] = &measured[..] {
-                ratios.row([&label[..], &Figures::ratio_cells(curia, consul)].concat());
+                let cells = [label, Figures::ratio_cells(curia, consul)].concat();
+                run.row("curia ÷ consul: above 1 more, below 1 less", cells);
             }
         }
     }
-    progress.clear();
-    report.table(figures);
-    if !options.products.no_peer {
-        report.table(ratios);
-    }
-    for product in &products {
-        report.note(format!("{}: {}.", product.name(), product.version()));
-    }
-    let (flags, services) = (&options.products.flags, options.services);
-    report.note(format!(
+    run.note(format!(
         "curia ran with {flags}. The catalog has {services} services."
     ));
-    for note in NOTES {
-        report.note(note);
-    }
-    options.common.finish(&report)
+    NOTES.into_iter().for_each(|note| run.note(note));
+    run.finish()
 }

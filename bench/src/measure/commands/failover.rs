@@ -28,15 +28,16 @@ use crate::{
             client_agent::ClientAgent,
             curia::{HTTP_PORT, KvDialect},
         },
-        command::{Common, CuriaFlags, Measured, Progress, ShapeOptions},
+        command::{Common, CuriaFlags, Measured, ShapeOptions},
         guard::Scratch,
         report::{
             row::Percentiles,
-            table::{Table, ms, number},
+            table::{cells, ms},
         },
     },
     measure::{
-        load::{Consistency, Flow, Http, Mux, Op, Prober, Rung, Until, Watch, new_histogram},
+        load::{Flow, Http, Mux, Op, Prober, Until, Watch, new_histogram, rung},
+        run::Run,
         subject::{Protocol, Subject},
     },
     verify::nemesis::{faults::Need, network::Place},
@@ -240,32 +241,22 @@ pub fn run(options: &Options) -> Result<()> {
             "--silent drops packets in a network namespace: run it as root, with ip and nft installed".into(),
         ));
     }
-    let site = options.common.site()?;
-    let mut report = options.common.report("failover", &site);
-    let mut progress = Progress::new();
-    progress.say("start");
-    let shape = options.shape.shape();
-    let mut subject = Subject::start_with(
-        product,
-        &options.server.flags.or_cluster_key(),
-        protocol,
-        options.servers,
-        shape,
-        &site.place(),
-    )?;
-    subject.fill(&mut progress)?;
-    let home = Scratch::create(site.data_dir(), "agent", false)?;
+    let mut run = Run::new(&options.common, "failover")?;
+    let (flags, shape) = (options.server.flags.or_cluster_key(), options.shape.shape());
+    let mut subject = run.subject(0, &product, &flags, options.servers, protocol, shape)?;
+    subject.fill(&mut run.progress)?;
+    let home = Scratch::create(run.site.data_dir(), "agent", false)?;
     let has_agent = options.through == Through::Agent;
-    let agent = has_agent.then(|| start_agent(&mut subject, site.network(), &home));
+    let agent = has_agent.then(|| start_agent(&mut subject, run.site.network(), &home));
     let mut agent = agent.transpose()?;
     let mut gaps = new_histogram();
     let mut gaps_ms = Vec::new();
-    let is_curia = matches!(subject.cluster().product(), Product::Curia(_));
+    let is_curia = matches!(product, Product::Curia(_));
     let mut after_promise = new_histogram();
     let mut after_promise_ms = Vec::new();
     let mut unknown_outcomes = 0;
     for n in 1..=options.kills {
-        progress.say(format!("kill {n} of {}", options.kills));
+        run.progress.say(format!("kill {n} of {}", options.kills));
         let failover = one_kill(&mut subject, agent.as_mut(), network.as_mut(), options)?;
         let gap = failover.gap;
         gaps.saturating_record(gap.as_nanos() as u64);
@@ -275,15 +266,13 @@ pub fn run(options: &Options) -> Result<()> {
             after_promise_ms.push(failover.after_promise.as_secs_f64() * 1e3);
         }
         unknown_outcomes += failover.unknown_outcomes;
-        progress.line(format!(
+        run.progress.line(format!(
             "kill {n}: first write after {} ms",
             ms(gap.as_nanos() as u64)
         ));
     }
-    progress.say("read everything back");
-    let leader = subject.aim_at_leader()?;
-    let found = subject.verify(leader)?;
-    progress.clear();
+    run.progress.say("read everything back");
+    let found = subject.verify()?;
     let row = Row {
         subject: subject.label(),
         through: options.through,
@@ -297,68 +286,46 @@ pub fn run(options: &Options) -> Result<()> {
         unknown_outcomes,
         found,
     };
-    let mut table = Table::new(
-        match options.silent {
-            true => {
-                "Leader silent under load: time to the first acknowledged write sent after it fell silent"
-            }
-            false => {
-                "Leader killed under load: time to the first acknowledged write sent after the kill"
-            }
-        },
-        &[
-            "product",
-            "through",
-            "servers",
-            "kills",
-            "in flight",
-            "median s",
-            "p90 s",
-            "max s",
-            "unknown outcomes",
-            "keys found",
-        ],
-    );
-    let seconds = |ns: u64| number(ns as f64 / 1e9);
-    table.row(vec![
-        row.subject.clone(),
-        format!("{:?}", row.through).to_lowercase(),
-        row.servers.to_string(),
-        row.kills.to_string(),
-        row.in_flight.to_string(),
-        seconds(row.gap.p50_ns),
-        seconds(row.gap.p90_ns),
-        seconds(row.gap.max_ns),
-        row.unknown_outcomes.to_string(),
-        format!("all {}", row.found),
-    ]);
-    report.table(table);
-    if !after_promise.is_empty() {
-        report.table(after_promise_table(&Percentiles::of(&after_promise)));
-    }
-    report.note(subject.cluster().remark_on_tls());
-    let product = subject.cluster().product();
-    if is_curia {
-        report.setting("flags", options.server.flags.to_string());
+    let title = if options.silent {
+        "Leader silent under load: time to the first acknowledged write sent after it fell silent"
     } else {
-        report.setting(product.name(), product.version());
+        "Leader killed under load: time to the first acknowledged write sent after the kill"
+    };
+    let cells = cells! {
+        "product" => row.subject,
+        "through" => format!("{:?}", row.through).to_lowercase(),
+        "servers" => row.servers,
+        "kills" => row.kills,
+        "in flight" => row.in_flight,
+        "median s" => row.gap.p50_ns as f64 / 1e9,
+        "p90 s" => row.gap.p90_ns as f64 / 1e9,
+        "max s" => row.gap.max_ns as f64 / 1e9,
+        "unknown outcomes" => row.unknown_outcomes,
+        "keys found" => format!("all {}", row.found),
+    };
+    run.row(title, cells);
+    if !after_promise.is_empty() {
+        let title = format!("From the end of the followers' promise of {PROMISE:?} to that write");
+        let times = Percentiles::of(&after_promise);
+        let cells = cells! { "median ms" => ms(times.p50_ns), "p90 ms" => ms(times.p90_ns), "max ms" => ms(times.max_ns) };
+        run.row(&title, cells);
+    }
+    run.note(subject.cluster().remark_on_tls());
+    if is_curia {
+        run.report
+            .setting("flags", options.server.flags.to_string());
+    } else {
+        run.report.setting(product.name(), product.version());
     }
     if matches!(product, Product::Oxia(_)) {
-        report.note(ABOUT_OXIA);
+        run.note(ABOUT_OXIA);
     }
-    report.histogram(
+    run.report.histogram(
         format!("failover-{}-n{}", protocol.name(), options.servers),
         &gaps,
     );
-    report.raw(&row);
-    options.common.finish(&report)
-}
-
-fn after_promise_table(times: &Percentiles) -> Table {
-    let title = format!("From the end of the followers' promise of {PROMISE:?} to that write");
-    let mut table = Table::new(title, &["median ms", "p90 ms", "max ms"]);
-    table.row([times.p50_ns, times.p90_ns, times.max_ns].map(ms).into());
-    table
+    run.report.raw(&row);
+    run.finish()
 }
 
 /// Starts a client agent, which gets all further load.
@@ -397,12 +364,11 @@ fn one_kill(
         resumed_at: None,
         prober: Prober::new(),
     };
-    let rung = Rung {
-        op: Op::Put,
-        consistency: Consistency::Default,
-        in_flight: options.in_flight,
-        until: Until::Time(BEFORE_KILL + FAILOVER_MAX),
-    };
+    let rung = rung(
+        Op::Put,
+        options.in_flight,
+        Until::Time(BEFORE_KILL + FAILOVER_MAX),
+    );
     let outcome = subject.drive(&rung, &mut assassin)?;
     assassin.error.map_or(Ok(()), Err)?;
     let last_sent = assassin.last_sent.or(assassin.started);

@@ -191,13 +191,7 @@ fn start(
     product: Product,
     place: Place<'_>,
 ) -> Result<(Scratch, Cluster, Vec<ClientAgent>)> {
-    let mut cluster = Cluster::new(
-        product,
-        options.servers,
-        place.network,
-        place.data_dir,
-        place.keep_data,
-    )?;
+    let mut cluster = place.cluster(product, options.servers)?;
     cluster.add_argument(&fleet::acl_flag());
     cluster.add_argument(curia_harness::flags::CLUSTER_KEY);
     cluster.start_all(&options.products.flags)?;

@@ -6,15 +6,16 @@ use serde::Serialize;
 use crate::{
     Error, Result,
     harness::{
-        command::{Common, Progress, Sizes},
+        command::{Common, Sizes},
         quorum::{quorum, tolerance},
         report::{
             row::Percentiles,
-            table::{DASH, Table, number},
+            table::{Cells, cells},
         },
     },
     measure::{
         floor::{Floor, Load},
+        run::Run,
         runner::{Runner, median},
         slice::Slice,
     },
@@ -68,32 +69,15 @@ pub fn run(options: &Options) -> Result<()> {
             "--samples, --rounds and --batch must be at least 1".into(),
         ));
     }
-    let site = options.common.site()?;
-    let mut report = options.common.report("floor", &site);
-    let mut table = Table::new(
-        "Physical floor: durable write ∥ one round trip to a quorum, no engine code",
-        &[
-            "servers",
-            "quorum",
-            "may fail",
-            "client hop",
-            "per s",
-            "p50",
-            "p90",
-            "p99",
-            "p99.9",
-            "max ms",
-            "CPU s/1000",
-            "flushes",
-        ],
-    );
-    let mut progress = Progress::new();
+    let mut run = Run::new(&options.common, "floor")?;
+    let title = "Physical floor: durable write ∥ one round trip to a quorum, no engine code";
     for &servers in &options.servers.0 {
-        progress.say(format!("floor of {servers} servers"));
+        run.progress.say(format!("floor of {servers} servers"));
         let load = Load {
             write_bytes: options.payload,
             message_bytes: options.message,
         };
+        let site = &run.site;
         let mut floor = Floor::start(servers, site.network(), site.data_dir(), load)?;
         floor.measure(WARM_UP_ROUNDS, true, &site.volume)?;
         let hops = [true, false];
@@ -114,39 +98,33 @@ pub fn run(options: &Options) -> Result<()> {
                 cpu_ns: total.cost.cpu_ns,
                 flushes: total.cost.flushes,
             };
-            table.row(cells(&row));
-            report.raw(&row);
+            run.row(title, cells_of(&row));
+            run.report.raw(&row);
             let hop = if hop { "client" } else { "leader" };
-            report.histogram(
-                format!("floor-{hop}-n{servers}-b{}", options.batch),
-                &total.outcome.latency,
-            );
+            let tag = format!("floor-{hop}-n{servers}-b{}", options.batch);
+            run.report.latencies(tag, &slices);
         }
     }
-    progress.clear();
-    report.table(table);
-    report.note(format!(
+    run.note(format!(
         "Each write {} bytes, each message {} bytes, {} commit(s) a round, one round at a time; `per s` \
          counts commits.",
         options.payload, options.message, options.batch
     ));
-    options.common.finish(&report)
+    run.finish()
 }
 
-fn cells(row: &Row) -> Vec<String> {
+fn cells_of(row: &Row) -> Cells {
     let commits = (row.latency.count * row.batch) as f64;
-    let mut cells = vec![
-        row.servers.to_string(),
-        quorum(row.servers).to_string(),
-        tolerance(row.servers).to_string(),
-        if row.hop { "yes" } else { "no" }.to_string(),
-        number(row.commits_per_s),
-    ];
-    cells.extend(row.latency.cells());
-    cells.push(number(row.cpu_ns as f64 / 1e6 / commits));
-    cells.push(
-        row.flushes
-            .map_or_else(|| DASH.into(), |n| number(n as f64 / commits)),
-    );
-    cells
+    let load = cells! {
+        "servers" => row.servers,
+        "quorum" => quorum(row.servers),
+        "may fail" => tolerance(row.servers),
+        "client hop" => if row.hop { "yes" } else { "no" },
+        "per s" => row.commits_per_s,
+    };
+    let costs = cells! {
+        "CPU s/1000" => row.cpu_ns as f64 / 1e6 / commits,
+        "flushes" => row.flushes.map(|flushes| flushes as f64 / commits),
+    };
+    [load, row.latency.cells(), costs].concat()
 }

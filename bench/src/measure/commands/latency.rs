@@ -9,25 +9,20 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use super::{prove, prove::Proof};
+use super::prove;
 use crate::{
     Result,
     harness::{
         cluster::Product,
-        command::{
-            Common, CuriaFlags, LadderOptions, Measured, Progress, ShapeOptions, Site, Sizes,
-        },
-        report::{
-            Report,
-            row::{Percentiles, Row, ladder},
-            table::number,
-        },
+        command::{Common, CuriaFlags, LadderOptions, Measured, Progress, ShapeOptions, Sizes},
+        report::{Report, row::Row},
     },
     measure::{
+        counters::formatted_bytes,
         floor::{Floor, Load as FloorLoad},
-        load::{Consistency, Op, Rung, Until},
-        runner::{Runner, ratios},
-        slice::Slice,
+        load::{Op, Until, rung},
+        run::Run,
+        runner::Runner,
         subject::{Protocol, Subject},
     },
 };
@@ -76,165 +71,104 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     options.ladder.check()?;
     let product = options.measured.product()?;
-    let site = options.common.site()?;
-    let mut report = options.common.report("commit-latency", &site);
-    let mut progress = Progress::new();
-    let mut rows = Vec::new();
-    let mut proofs = Vec::new();
-    for &servers in &options.servers.0 {
-        progress.say(format!("{servers} servers: start"));
-        let (shape, place) = (options.shape.shape(), site.place());
-        let (flags, protocol) = (&options.server.flags, options.protocol[0]);
-        let mut subject =
-            Subject::start_with(product.clone(), flags, protocol, servers, shape, &place)?;
-        subject.fill(&mut progress)?;
-        condition(
-            options.condition_seconds,
-            &mut subject,
-            &mut progress,
-            &mut report,
-        )?;
-        for &protocol in &options.protocol {
-            subject.switch(protocol)?;
-            for row in climb(
-                options,
-                &site,
-                servers,
-                &mut subject,
-                &mut progress,
-                &mut report,
-            )? {
-                progress.line(format!(
-                    "{servers} servers, {}, {} in flight: {}/s, p50 {} ms {}",
-                    row.subject,
-                    row.in_flight,
-                    number(row.rate),
-                    number(row.latency.p50_ns as f64 / 1e6),
-                    row.remarks()
-                ));
-                rows.push(row);
-            }
-        }
-        progress.say(format!("{servers} servers: read everything back"));
-        let leader = subject.aim_at_leader()?;
-        let found = subject.verify(leader)?;
-        progress.line(format!(
-            "{servers} servers: all {found} acknowledged keys found"
-        ));
-        if options.prove {
-            proofs.push(prove::prove(&mut subject, &options.proof, &mut progress)?);
-        }
-    }
-    progress.clear();
-    report.table(ladder("Commit latency by cluster size", &rows));
-    report.note(format!("{}.", options.shape.shape()));
-    if !proofs.is_empty() {
-        report.table(prove::table(&proofs));
-    }
-    for proof in &proofs {
-        report.raw(proof);
-    }
+    let (shape, flags) = (options.shape.shape(), &options.server.flags);
+    let mut run = Run::new(&options.common, "commit-latency")?;
+    run.note(format!("{shape}."));
     if matches!(product, Product::Curia(_)) {
-        report.setting("curia", &options.server.flags);
+        run.report.setting("curia", flags);
     }
-    notes(options, &rows, &proofs, &mut report);
-    options.common.finish(&report)
-}
-
-fn notes(options: &Options, rows: &[Row], proofs: &[Proof], report: &mut Report) {
-    report.note(
+    run.note(
         "Per success, all servers together: CPU from the process clocks, flushes and disk bytes from the \
          disk's own counters (whoever caused them), log bytes and zero-fill from the log writers.",
     );
     if options.with_floor {
-        report.note(format!(
+        run.note(format!(
             "The floor includes the client's hop and took turns with the rung of one in flight: {} turns.",
             options.ladder.rounds
         ));
     }
-    if !proofs.is_empty() {
-        report.note("Every acknowledged write was read back after the ladder and after the kills.");
-    }
-    for row in rows.iter().filter(|row| !row.errors.is_empty()) {
-        report.note(format!("{}: failures {:?}", row.tag(), row.errors));
-    }
-}
-
-/// Climbs the ladder on one cluster.
-fn climb(
-    options: &Options,
-    site: &Site,
-    servers: usize,
-    subject: &mut Subject,
-    progress: &mut Progress,
-    report: &mut Report,
-) -> Result<Vec<Row>> {
-    let mut rows = Vec::new();
-    for &in_flight in &options.ladder.in_flight {
-        subject.aim_at_leader()?;
-        let label = subject.label();
-        progress.say(format!("{servers} servers, {label}, {in_flight} in flight"));
-        let rung = options.ladder.slice(in_flight, 1);
-        subject.warm_up(&rung, options.ladder.warm_up)?;
-        let mut floor = None;
-        let slices = match in_flight == 1 && options.with_floor && options.ladder.op == Op::Put {
-            true => {
-                let [floors, slices] = beside_floor(options, site, servers, subject, progress)?;
-                report.histogram(
-                    format!("floor-for-{}-n{servers}", label.replace(' ', "-")),
-                    &Slice::total(&floors).outcome.latency,
-                );
-                floor = Some(floors);
-                slices
+    for &servers in &options.servers.0 {
+        let mut subject = run.subject(0, &product, flags, servers, options.protocol[0], shape)?;
+        subject.fill(&mut run.progress)?;
+        let seconds_max = options.condition_seconds;
+        condition(
+            seconds_max,
+            &mut subject,
+            &mut run.progress,
+            &mut run.report,
+        )?;
+        for &protocol in &options.protocol {
+            subject.switch(protocol)?;
+            for &in_flight in &options.ladder.in_flight {
+                measure(&mut run, options, &mut subject, in_flight)?;
             }
-            false => alone(options, in_flight, subject, progress)?,
-        };
-        let mut row = Row::new(label, servers, &rung, options.shape.shape(), &slices);
-        if let Some(floor) = floor {
-            row.floor_p50_ns = Some(Percentiles::of_slices(&floor).p50_ns);
-            row.floor_ratio = ratios(&slices, &floor, Slice::p50_ms).median();
         }
-        report.raw(&row);
-        report.histogram(row.tag(), &Slice::total(&slices).outcome.latency);
-        rows.push(row);
+        run.progress.say("read everything back");
+        let found = subject.verify()?;
+        run.progress.line(format!(
+            "{servers} servers: all {found} acknowledged keys found"
+        ));
+        if options.prove {
+            let proof = prove::prove(&mut subject, &options.proof, &mut run.progress)?;
+            run.row("The table proved: kill -9, leader first", proof.cells());
+            run.report.raw(&proof);
+            run.note(
+                "Every acknowledged write was read back after the ladder and after the kills.",
+            );
+        }
     }
-    Ok(rows)
+    run.finish()
 }
 
-/// The slices of one rung. There are several, so that one in which a segment is formatted does not set the rate.
-fn alone(
+/// Measures one rung. It has several slices, so that one in which a segment is formatted does not set the rate.
+fn measure(
+    run: &mut Run<'_>,
     options: &Options,
+    subject: &mut Subject,
     in_flight: usize,
-    subject: &mut Subject,
-    progress: &mut Progress,
-) -> Result<Vec<Slice>> {
-    let rung = options.ladder.slice(in_flight, options.ladder.rounds);
-    let [slices] = Runner::new(options.ladder.rounds as usize).run_array(|_| {
+) -> Result<()> {
+    let (ladder, shape) = (&options.ladder, options.shape.shape());
+    let (label, servers) = (subject.label(), subject.cluster().nodes().len());
+    let title = format!("{servers} servers, {label}, {in_flight} in flight");
+    run.progress.say(&title);
+    let rung = ladder.slice(in_flight, ladder.rounds);
+    subject.aim_at_leader()?;
+    subject.warm_up(&rung, ladder.warm_up)?;
+    let site = &run.site;
+    let mut floor = None;
+    if in_flight == 1 && options.with_floor && ladder.op == Op::Put {
+        let load = FloorLoad::of_put(shape);
+        let floor = floor.insert(Floor::start(
+            servers,
+            site.network(),
+            site.data_dir(),
+            load,
+        )?);
+        floor.measure(FLOOR_ROUNDS / 5, true, &site.volume)?;
+    }
+    let subjects = 1 + usize::from(floor.is_some());
+    let mut all = Runner::new(ladder.rounds as usize).run(subjects, |step| {
         subject.wait_for_idle_disk()?;
-        subject.measure(&rung, progress)
-    })?;
-    Ok(slices)
-}
-
-/// The slices of the floor of the same size, and of the rung of one in flight.
-fn beside_floor(
-    options: &Options,
-    site: &Site,
-    servers: usize,
-    subject: &mut Subject,
-    progress: &mut Progress,
-) -> Result<[Vec<Slice>; 2]> {
-    let load = FloorLoad::of_put(options.shape.shape());
-    let mut floor = Floor::start(servers, site.network(), site.data_dir(), load)?;
-    floor.measure(FLOOR_ROUNDS / 5, true, &site.volume)?;
-    let rung = options.ladder.slice(1, options.ladder.rounds);
-    Runner::new(options.ladder.rounds as usize).run_array(|step| {
-        subject.wait_for_idle_disk()?;
-        match step.subject {
-            0 => floor.measure(FLOOR_ROUNDS, true, &site.volume),
-            _ => subject.measure(&rung, progress),
+        match &mut floor {
+            Some(floor) if step.subject == 0 => floor.measure(FLOOR_ROUNDS, true, &site.volume),
+            _ => subject.measure(&rung, &mut run.progress),
         }
-    })
+    })?;
+    let slices = all.pop().expect("the cluster is the last subject");
+    let mut row = Row::new(label, servers, &rung, shape, &slices);
+    if let Some(floors) = all.pop() {
+        row.set_floor(&slices, &floors);
+        let tag = format!("floor-for-{}-n{servers}", row.subject.replace(' ', "-"));
+        run.report.latencies(tag, &floors);
+    }
+    run.report.raw(&row);
+    run.report.latencies(row.tag(), &slices);
+    run.progress.line(format!("{title}: {}", row.summary()));
+    if !row.errors.is_empty() {
+        run.note(format!("{}: failures {:?}", row.tag(), row.errors));
+    }
+    run.row("Commit latency by cluster size", row.cells());
+    Ok(())
 }
 
 /// Writes until the log's new segments are recycled ones: until a second of writing adds no
@@ -248,22 +182,21 @@ pub(super) fn condition(
     let servers = subject.cluster().nodes().len();
     let started = Instant::now();
     let limit = Duration::from_secs_f64(seconds_max.clamp(0.0, 3600.0));
-    let mut filled = zero_fill(subject);
+    let mut filled = formatted_bytes(subject.cluster());
     if filled.is_none() || limit.is_zero() {
         return Ok(());
     }
     progress.say(format!(
         "{servers} servers: write until segments are recycled"
     ));
-    let rung = Rung {
-        op: Op::Put,
-        consistency: Consistency::Default,
-        in_flight: CONDITION_IN_FLIGHT,
-        until: Until::Time(Duration::from_secs(2)),
-    };
+    let rung = rung(
+        Op::Put,
+        CONDITION_IN_FLIGHT,
+        Until::Time(Duration::from_secs(2)),
+    );
     while started.elapsed() < limit {
         subject.drive(&rung, progress)?;
-        let now = zero_fill(subject);
+        let now = formatted_bytes(subject.cluster());
         if now == filled {
             return Ok(());
         }
@@ -275,18 +208,4 @@ pub(super) fn condition(
         limit.as_secs_f64()
     ));
     Ok(())
-}
-
-fn zero_fill(subject: &mut Subject) -> Option<u64> {
-    let cluster = subject.cluster();
-    if !matches!(cluster.product(), Product::Curia(_)) {
-        return None;
-    }
-    let each = cluster.running().into_iter().map(|position| {
-        let metrics = cluster.metrics(position, Duration::from_secs(2)).ok()?;
-        metrics
-            .get("curia.log.zero_fill_bytes")
-            .map(|bytes| bytes as u64)
-    });
-    each.sum()
 }

@@ -7,17 +7,20 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde::Serialize;
+use serde_json::json;
 
 use crate::{
-    Error, Result,
+    Result,
     harness::{
-        command::{Common, Measured, Progress, ShapeOptions, Sizes},
+        cluster::curia::Flags,
+        command::{Common, Measured, ShapeOptions, Sizes},
         process::resident_bytes,
-        report::table::{Table, number},
+        report::table::{cells, number},
     },
     measure::{
-        load::{Consistency, Flow, Op, Prober, Rung, Until, Watch},
+        first_commit::FirstCommit,
+        load::{Op, Until, rung},
+        run::Run,
         subject::{Protocol, Subject},
     },
 };
@@ -49,119 +52,45 @@ pub struct Options {
     protocol: Protocol,
 }
 
-#[derive(Serialize)]
-struct Row {
-    subject: String,
-    servers: usize,
-    keys: usize,
-    load_rate: f64,
-    resident_bytes: Vec<u64>,
-    restart_s: f64,
-    found: u64,
-}
-
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    let product = options.measured.product()?;
-    let site = options.common.site()?;
+    let (product, flags) = (options.measured.product()?, Flags::default());
     let mut shape = options.shape.shape();
     shape.keys = options.load;
-    let mut report = options.common.report("memory", &site);
-    let mut table = Table::new(
-        shape.to_string(),
-        &[
-            "product",
-            "servers",
-            "written per s",
-            "resident MiB per server",
-            "most MiB",
-            "kill -9 of all to first write s",
-            "keys found",
-        ],
-    );
-    let mut progress = Progress::new();
+    let mut run = Run::new(&options.common, "memory")?;
     for &servers in &options.servers.0 {
-        progress.say(format!("{servers} servers: load"));
-        let mut subject = Subject::start(
-            product.clone(),
-            options.protocol,
-            servers,
-            shape,
-            &site.place(),
-        )?;
-        let load_rate = subject.fill(&mut progress)?.rate();
+        let mut subject = run.subject(0, &product, &flags, servers, options.protocol, shape)?;
+        run.progress.say(format!("{servers} servers: load"));
+        let load_rate = subject.fill(&mut run.progress)?.rate();
         std::thread::sleep(SETTLE);
-        let resident: Result<Vec<u64>> = subject
-            .cluster()
-            .pids()
-            .into_iter()
-            .map(resident_bytes)
-            .collect();
-        progress.say(format!("{servers} servers: kill and restart"));
-        let restart_s = restart(&mut subject)?;
-        progress.say(format!("{servers} servers: read everything back"));
+        let pids = subject.cluster().pids();
+        let resident: Vec<u64> = Result::from_iter(pids.into_iter().map(resident_bytes))?;
+        run.progress.say("kill and restart");
+        let restart_s = restart(&mut subject)?.as_secs_f64();
+        run.progress.say("read everything back");
         let leader = subject.aim_at_leader()?;
-        let row = Row {
-            subject: subject.label(),
-            servers,
-            keys: shape.keys,
-            load_rate,
-            resident_bytes: resident?,
-            restart_s,
-            found: subject.verify_own_copy(leader)?,
+        let found = subject.verify_own_copy(leader)?;
+        let mib = |bytes: &u64| number(*bytes as f64 / f64::from(1 << 20));
+        let cells = cells! {
+            "product" => subject.label(),
+            "servers" => servers,
+            "written per s" => load_rate,
+            "resident MiB per server" => Vec::from_iter(resident.iter().map(mib)).join(" "),
+            "most MiB" => resident.iter().max().map(mib),
+            "kill -9 of all to first write s" => restart_s,
+            "keys found" => found,
         };
-        table.row(cells(&row));
-        report.raw(&row);
+        run.row(&shape.to_string(), cells);
+        run.report.raw(&json!({
+            "subject": subject.label(), "servers": servers, "keys": shape.keys, "load_rate": load_rate,
+            "resident_bytes": resident, "restart_s": restart_s, "found": found,
+        }));
     }
-    progress.clear();
-    report.table(table);
-    options.common.finish(&report)
+    run.finish()
 }
 
-fn cells(row: &Row) -> Vec<String> {
-    let mib = |bytes: u64| number(bytes as f64 / (1 << 20) as f64);
-    let each: Vec<String> = row.resident_bytes.iter().map(|b| mib(*b)).collect();
-    vec![
-        row.subject.clone(),
-        row.servers.to_string(),
-        number(row.load_rate),
-        each.join(" "),
-        mib(row.resident_bytes.iter().copied().max().unwrap_or(0)),
-        number(row.restart_s),
-        row.found.to_string(),
-    ]
-}
-
-/// Ends at the first acknowledgement.
-struct UntilFirst {
-    deadline: Instant,
-    first: Option<Instant>,
-    prober: Prober,
-}
-
-impl UntilFirst {
-    fn over(&self) -> bool {
-        self.first.is_some() || Instant::now() > self.deadline
-    }
-}
-
-impl Watch for UntilFirst {
-    fn reserve(&self) -> usize {
-        self.prober.reserve()
-    }
-    fn tick(&mut self, _: u64) -> Flow {
-        match self.over() {
-            true => Flow::Stop,
-            false => self.prober.tick(),
-        }
-    }
-    fn acknowledged(&mut self, _: Instant, now: Instant) {
-        self.first.get_or_insert(now);
-    }
-}
-
-/// Kills all servers, starts them, and returns the seconds until a write was acknowledged.
-fn restart(subject: &mut Subject) -> Result<f64> {
+/// Kills all servers, starts them, and returns the time until a write was acknowledged.
+fn restart(subject: &mut Subject) -> Result<Duration> {
     let all = subject.cluster().running();
     let started = Instant::now();
     for position in &all {
@@ -170,32 +99,7 @@ fn restart(subject: &mut Subject) -> Result<f64> {
     for position in &all {
         subject.cluster().start_server(*position)?;
     }
-    let mut watch = UntilFirst {
-        deadline: started + RESTART_MAX,
-        first: None,
-        prober: Prober::new(),
-    };
     subject.aim(&all);
-    let rung = Rung {
-        op: Op::Put,
-        consistency: Consistency::Default,
-        in_flight: all.len(),
-        until: Until::Time(ATTEMPT),
-    };
-    let mut last = None;
-    while !watch.over() {
-        subject.cluster().check_alive()?;
-        // Until they listen there is no connection to be had; that is part of the time.
-        if let Err(e) = subject.drive(&rung, &mut watch) {
-            last = Some(e);
-        }
-    }
-    match watch.first {
-        Some(first) => Ok((first - started).as_secs_f64()),
-        None => {
-            let why = last.map_or_else(|| "no answer".into(), |e: Error| e.to_string());
-            let what = format!("no write acknowledged within {RESTART_MAX:?} of a restart: {why}");
-            Err(subject.cluster().failure(&what))
-        }
-    }
+    let attempt = rung(Op::Put, all.len(), Until::Time(ATTEMPT));
+    FirstCommit::new(started, 1, RESTART_MAX).measure(subject, &attempt, "after a restart")
 }

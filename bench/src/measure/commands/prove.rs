@@ -15,10 +15,11 @@ use crate::{
     harness::{
         command::Progress,
         quorum::{quorum, tolerance},
-        report::table::{DASH, Table, number},
+        report::table::{Cells, cells},
     },
     measure::{
-        load::{Consistency, Flow, Op, Outcome, Prober, Rung, Until, Watch},
+        first_commit::FirstCommit,
+        load::{Op, Outcome, Until, Unwatched, rung},
         subject::Subject,
     },
 };
@@ -99,11 +100,7 @@ pub fn prove(
     }
     subject.aim(&order);
     let recovered_first_commit_ms = commits(subject, "after every killed server returned")?;
-    let leader = subject.aim_at_leader()?;
-    let found = subject.verify(leader)?;
-    for position in 0..servers {
-        subject.verify_own_copy(position)?;
-    }
+    let found = subject.verify_everywhere()?;
     progress.line(format!(
         "{servers} servers: proved; all {found} acknowledged keys found on every server"
     ));
@@ -118,65 +115,11 @@ pub fn prove(
     })
 }
 
-/// Notes the first acknowledgement, and stops after enough of them.
-struct FirstCommit {
-    started: Instant,
-    first: Option<Duration>,
-    acknowledged: u64,
-    prober: Prober,
-}
-
-impl FirstCommit {
-    fn over(&self) -> bool {
-        self.acknowledged >= WRITES || self.started.elapsed() > COMMIT_MAX
-    }
-}
-
-impl Watch for FirstCommit {
-    fn reserve(&self) -> usize {
-        self.prober.reserve()
-    }
-    fn tick(&mut self, _: u64) -> Flow {
-        match (self.over(), self.first) {
-            (true, _) => Flow::Stop,
-            (false, None) => self.prober.tick(),
-            (false, Some(_)) => Flow::Continue,
-        }
-    }
-    fn acknowledged(&mut self, _: Instant, now: Instant) {
-        self.acknowledged += 1;
-        self.first.get_or_insert(now - self.started);
-    }
-}
-
 /// Writes until enough are acknowledged; returns milliseconds until the first was.
 fn commits(subject: &mut Subject, when: &str) -> Result<f64> {
-    let mut watch = FirstCommit {
-        started: Instant::now(),
-        first: None,
-        acknowledged: 0,
-        prober: Prober::new(),
-    };
-    let rung = writes(IN_FLIGHT, Until::Time(ATTEMPT));
-    // While servers come and go nobody may be listening for a moment: try again.
-    let mut errors = Outcome::default();
-    while !watch.over() {
-        subject.cluster().check_alive()?;
-        match subject.drive(&rung, &mut watch) {
-            Ok(outcome) => errors.merge(&outcome),
-            Err(e) => errors.failure(&e.to_string()),
-        }
-    }
-    match watch.first {
-        Some(first) if watch.acknowledged >= WRITES => Ok(first.as_secs_f64() * 1e3),
-        _ => {
-            let what = format!(
-                "{when}: {} writes acknowledged within {COMMIT_MAX:?}, {WRITES} wanted; failures {:?}",
-                watch.acknowledged, errors.errors
-            );
-            Err(subject.cluster().failure(&what))
-        }
-    }
+    let attempt = rung(Op::Put, IN_FLIGHT, Until::Time(ATTEMPT));
+    let wanted = FirstCommit::new(Instant::now(), WRITES, COMMIT_MAX);
+    Ok(wanted.measure(subject, &attempt, when)?.as_secs_f64() * 1e3)
 }
 
 /// Writes through every living server for the stated time: not one may be acknowledged.
@@ -192,10 +135,10 @@ fn silence(
         return Ok((0.0, Outcome::default()));
     }
     subject.aim(alive);
-    let rung = writes(IN_FLIGHT.max(alive.len()), Until::Time(limit));
+    let rung = rung(Op::Put, IN_FLIGHT.max(alive.len()), Until::Time(limit));
     let mut sum = Outcome::default();
     while started.elapsed() < limit {
-        let outcome = subject.drive(&rung, &mut crate::measure::load::Unwatched)?;
+        let outcome = subject.drive(&rung, &mut Unwatched)?;
         sum.merge(&outcome);
         if outcome.succeeded() > 0 {
             return Err(Error::Violation(format!(
@@ -209,45 +152,19 @@ fn silence(
     Ok((started.elapsed().as_secs_f64(), sum))
 }
 
-fn writes(in_flight: usize, until: Until) -> Rung {
-    Rung {
-        op: Op::Put,
-        consistency: Consistency::Default,
-        in_flight,
-        until,
+impl Proof {
+    /// Its row in a report.
+    pub fn cells(&self) -> Cells {
+        cells! {
+            "servers" => self.servers,
+            "quorum" => quorum(self.servers),
+            "killed" => tolerance(self.servers),
+            "first commit ms" => self.tolerated_first_commit_ms,
+            "one more killed: commits" => self.silent_acknowledged,
+            "for s" => self.silent_s,
+            "attempts" => self.silent_attempts,
+            "all back: first commit ms" => self.recovered_first_commit_ms,
+            "acknowledged keys found on every server" => format!("all {}", self.found),
+        }
     }
-}
-
-/// The results as a table.
-pub fn table(proofs: &[Proof]) -> Table {
-    let mut table = Table::new(
-        "The table proved: kill -9, leader first",
-        &[
-            "servers",
-            "quorum",
-            "killed",
-            "first commit ms",
-            "one more killed: commits",
-            "for s",
-            "attempts",
-            "all back: first commit ms",
-            "acknowledged keys found on every server",
-        ],
-    );
-    for proof in proofs {
-        table.row(vec![
-            proof.servers.to_string(),
-            quorum(proof.servers).to_string(),
-            tolerance(proof.servers).to_string(),
-            proof
-                .tolerated_first_commit_ms
-                .map_or_else(|| DASH.into(), number),
-            proof.silent_acknowledged.to_string(),
-            number(proof.silent_s),
-            proof.silent_attempts.to_string(),
-            number(proof.recovered_first_commit_ms),
-            format!("all {}", proof.found),
-        ]);
-    }
-    table
 }

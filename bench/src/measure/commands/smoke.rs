@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use crate::{
     Error, Result,
     harness::{
+        cluster::curia::Flags,
         command::{Common, CuriaBinary, Progress, ShapeOptions},
         report::row::{Row, ladder},
     },
@@ -51,7 +52,15 @@ pub fn run(options: &Options) -> Result<()> {
     progress.say("start");
     let shape = options.shape.shape();
     let protocols = &options.protocol;
-    let mut subject = Subject::start(product, protocols[0], options.servers, shape, &site.place())?;
+    let flags = Flags::default();
+    let mut subject = Subject::start(
+        product,
+        &flags,
+        protocols[0],
+        options.servers,
+        shape,
+        &site.place(),
+    )?;
     subject.fill(&mut progress)?;
     let mut rows = Vec::new();
     for &protocol in protocols {
@@ -75,11 +84,7 @@ pub fn run(options: &Options) -> Result<()> {
             ));
         }
     }
-    let leader = subject.aim_at_leader()?;
-    let found = subject.verify(leader)?;
-    for position in 0..options.servers {
-        subject.verify_own_copy(position)?;
-    }
+    let found = subject.verify_everywhere()?;
     progress.clear();
     println!("{}", ladder("Smoke run", &rows).render());
     for row in &rows {

@@ -15,17 +15,18 @@ use curia_tls::Connector;
 use serde_json::{Value, json};
 
 use crate::{
-    Error, Result,
+    Result,
     harness::{
         cluster::{Cluster, curia, pki::Pki, secured::SERVER_NAME, wait_until},
-        command::{Common, CuriaBinary, CuriaFlags, Progress},
+        command::{Common, CuriaBinary, CuriaFlags},
         guard::Scratch,
-        http,
-        report::table::{Table, optional},
+        http::Api,
+        report::table::cells,
     },
     measure::{
         counters::Meter,
-        load::{Consistency, Ledger, Load, Op, Rung, Shape, Until, Unwatched},
+        load::{Ledger, Load, Op, Shape, Until, Unwatched, rung},
+        run::Run,
         runner::{Runner, ratios},
         slice::Slice,
     },
@@ -51,16 +52,9 @@ const LOADS: [(Protocol, usize, usize, usize); 4] = [
     (Protocol::Http, 64 << 10, 32, 32),
 ];
 const SETUPS: [&str; 3] = ["plain text", "cluster key", "curia cluster"];
-const COLUMNS: &[&str] = &[
-    "protocol",
-    "value bytes",
-    "in flight",
-    "set-up",
-    "per s",
-    "CPU µs",
-    "CPU ratio",
-    "ratio of a round",
-];
+
+/// A cluster, the load on it, and its keys.
+type Generator<'a> = (&'a Cluster, Box<dyn Load>, Ledger);
 
 /// Options of the subcommand.
 #[derive(Args, Debug)]
@@ -80,17 +74,14 @@ pub struct Options {
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
     let product = options.curia.product()?;
-    let site = options.common.site()?;
-    let mut report = options.common.report("tls", &site);
-    let mut progress = Progress::new();
-    let files = Scratch::create(site.data_dir(), "tls", false)?;
+    let mut run = Run::new(&options.common, "tls")?;
+    let files = Scratch::create(run.site.data_dir(), "tls", false)?;
     let pki = Pki::create(product.binary(), files.path())?;
     let protections = [
         None,
         Some(flags::CLUSTER_KEY.to_owned()),
         Some(pki.config_flag("server", production())?),
     ];
-    progress.say("start the clusters");
     let mut clusters = Vec::new();
     for (at, protection) in protections.into_iter().enumerate() {
         let mut flags = options.server.flags.clone();
@@ -103,55 +94,66 @@ pub fn run(options: &Options) -> Result<()> {
             "limits.http_max_conns_per_client=2000",
         ];
         flags.0.extend(settings.map(|text| format!("-set={text}")));
-        let place = site.place().beside(at);
-        clusters.push(place.start(product.clone(), &flags, SERVERS)?);
+        clusters.push(run.cluster(at, &product, &flags, SERVERS)?);
     }
     create_token(&mut clusters[2])?;
     let connectors = [None, None, Some(pki.connector()?)];
     let title = format!("Puts on {SERVERS} servers with {}", options.server.flags);
-    let mut table = Table::new(title, COLUMNS);
     for (protocol, value_bytes, in_flight, keys) in LOADS {
         let name = format!("{protocol:?}").to_lowercase();
-        progress.say(format!("{name}, {value_bytes} bytes"));
         let shape = Shape {
             key_bytes: 64,
             value_bytes,
             keys,
         };
-        let mut generators = Vec::new();
+        let mut generators: Vec<Generator<'_>> = Vec::new();
         for (cluster, connector) in clusters.iter_mut().zip(&connectors) {
             let mut load = leader(cluster, connector.clone())?.load(protocol)?;
             load.connect(in_flight)?;
-            generators.push((load, Ledger::new(shape)?));
+            generators.push((&*cluster, load, Ledger::new(shape)?));
         }
-        let mut take = |at: usize| {
-            let (load, ledger) = &mut generators[at];
-            slice(&clusters[at], &mut **load, ledger, in_flight)
+        let rung = rung(Op::Put, in_flight, Until::Time(SLICE_TIME));
+        let take = |(cluster, load, ledger): &mut Generator<'_>| {
+            Meter::of(cluster.pids()).measure(|| {
+                let outcome = load.run(&rung, ledger, &mut Unwatched)?;
+                cluster.check_succeeded(&outcome)?;
+                sleep(SETTLE_TIME);
+                Ok(outcome)
+            })
         };
-        Runner::new(WARM_UP_ROUNDS).run(SETUPS.len(), |step| take(step.subject))?;
+        let scenario = format!("{name}, {value_bytes} bytes");
         let runner = Runner::new(options.rounds.into());
-        let slices = runner.run(SETUPS.len(), |step| take(step.subject))?;
+        run.alternate(
+            &scenario,
+            Runner::new(WARM_UP_ROUNDS),
+            &mut generators,
+            take,
+        )?;
+        let slices = run.alternate(&scenario, runner, &mut generators, take)?;
         for (setup, own) in SETUPS.into_iter().zip(&slices) {
             let cpu_us = Vec::from_iter(own.iter().map(Slice::cpu_us));
-            report.raw(&json!({"protocol": name, "value_bytes": value_bytes, "setup": setup, "cpu_us": cpu_us}));
-            let mut row = vec![
-                name.clone(),
-                value_bytes.to_string(),
-                in_flight.to_string(),
-                setup.to_owned(),
-            ];
-            row.extend(cells(own, &slices[0]));
-            table.row(row);
+            run.report.raw(&json!({"protocol": name, "value_bytes": value_bytes, "setup": setup, "cpu_us": cpu_us}));
+            // The ratio is that of the totals, because a median would leave out the rotations of the audit log.
+            let (total, plain) = (Slice::total(own), Slice::total(&slices[0]));
+            let cells = cells! {
+                "protocol" => name,
+                "value bytes" => value_bytes,
+                "in flight" => in_flight,
+                "set-up" => setup,
+                "per s" => total.rate(),
+                "CPU µs" => total.cpu_us(),
+                "CPU ratio" => total.cpu_us().zip(plain.cpu_us()).map(|(own, plain)| own / plain),
+                "ratio of a round" => ratios(own, &slices[0], Slice::cpu_us),
+            };
+            run.row(&title, cells);
         }
     }
     check_audit_log(&clusters[2])?;
-    progress.clear();
-    report.table(table);
-    report.note(
+    run.note(
         "CPU time is that of all servers for one put, as a mean over all slices. `curia cluster` has mutual TLS \
          between the servers, HTTPS, ACLs and the audit log, which has dropped no event.",
     );
-    options.common.finish(&report)
+    run.finish()
 }
 
 /// The settings of `curia cluster` that a put passes, apart from the certificates and the cluster key.
@@ -165,26 +167,17 @@ fn production() -> Value {
     config
 }
 
-fn as_root(cluster: &Cluster, at: usize, method: &str, path: &str, body: &str) -> Result<Value> {
-    let host = cluster.http_addresses()[at];
-    let request = http::request(method, &acl::with(path, acl::ROOT), host, body.as_bytes());
-    let response = http::fetch(host, &request, REQUEST_MAX)?;
-    let text = String::from_utf8_lossy(&response.body);
-    match (response.status, serde_json::from_str(&text)) {
-        (200, Ok(document)) => Ok(document),
-        (status, _) => Err(Error::Server(format!(
-            "{method} {host}{path}: {status} {text}"
-        ))),
-    }
+fn as_root(cluster: &Cluster, at: usize, method: &str, path: &str, body: &Value) -> Result<Value> {
+    Api::new(cluster.http_addresses()[at], REQUEST_MAX).call_once(method, path, acl::ROOT, body)
 }
 
 fn create_token(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_ready()?;
-    let put = |path, body: &Value| as_root(cluster, leader, "PUT", path, &body.to_string());
+    let put = |path, body: &Value| as_root(cluster, leader, "PUT", path, body);
     let policy = json!({"Name": "bench", "Rules": r#"key_prefix "bench/" { policy = "write" }"#});
-    wait_until("a policy", || put("/v1/acl/policy", &policy).map(Some))?;
+    wait_until("a policy", || put("acl/policy", &policy).map(Some))?;
     let token = json!({"SecretID": TOKEN, "Description": "The load generator", "Policies": [{"Name": "bench"}]});
-    put("/v1/acl/token", &token).map(drop)
+    put("acl/token", &token).map(drop)
 }
 
 /// The leader's address. With `connector` it is that of HTTPS, and the requests have [`TOKEN`].
@@ -204,44 +197,10 @@ fn leader(cluster: &mut Cluster, connector: Option<Connector>) -> Result<Arc<Age
     }))
 }
 
-fn slice(
-    cluster: &Cluster,
-    load: &mut dyn Load,
-    ledger: &mut Ledger,
-    in_flight: usize,
-) -> Result<Slice> {
-    let rung = Rung {
-        op: Op::Put,
-        consistency: Consistency::Default,
-        in_flight,
-        until: Until::Time(SLICE_TIME),
-    };
-    Meter::of(cluster.pids()).measure(|| {
-        let outcome = load.run(&rung, ledger, &mut Unwatched)?;
-        if outcome.failed() > 0 {
-            return Err(cluster.failure(&format!("requests failed: {:?}", outcome.errors)));
-        }
-        sleep(SETTLE_TIME);
-        Ok(outcome)
-    })
-}
-
-/// The ratio is that of the totals, because a median would leave out the rotations of the audit log.
-fn cells(own: &[Slice], plain: &[Slice]) -> [String; 4] {
-    let total = Slice::total(own);
-    let both = total.cpu_us().zip(Slice::total(plain).cpu_us());
-    [
-        optional(total.rate()),
-        optional(total.cpu_us()),
-        optional(both.map(|(own, plain)| own / plain)),
-        ratios(own, plain, Slice::cpu_us).to_string(),
-    ]
-}
-
 /// Fails if events were dropped, which would have cost less.
 fn check_audit_log(cluster: &Cluster) -> Result<()> {
     for at in 0..SERVERS {
-        let metrics = as_root(cluster, at, "GET", "/v1/agent/metrics", "")?;
+        let metrics = as_root(cluster, at, "GET", "agent/metrics", &Value::Null)?;
         let dropped = curia::Metrics(metrics).get("curia.audit.dropped");
         if dropped != Some(0.0) {
             let what =

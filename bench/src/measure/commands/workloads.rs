@@ -11,10 +11,11 @@ use crate::{
     Error, Result,
     harness::{
         cluster::{Cluster, Product},
-        command::{Common, CuriaBinary, CuriaFlags, Progress, curia_at},
-        report::table::{DASH, Table, optional},
+        command::{Common, CuriaBinary, CuriaFlags, curia_at},
+        report::table::cells,
     },
     measure::{
+        run::{Run, chosen},
         runner::{Runner, median, ratios, spread},
         slice::Slice,
         workloads::{Prepared, WORKLOADS, Workload},
@@ -82,83 +83,45 @@ struct Measured {
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
     let products = products(options)?;
-    let site = options.common.site()?;
-    let mut report = options.common.report("workloads", &site);
-    report.about(ABOUT);
-    report.setting(CURIA, &options.server.flags);
-    let mut progress = Progress::new();
+    let (flags, servers) = (&options.server.flags, options.servers);
+    let mut run = Run::new(&options.common, "workloads")?;
+    run.report.about(ABOUT);
+    run.report.setting(CURIA, flags);
     let mut clusters = Vec::new();
     for (at, (name, product)) in products.into_iter().enumerate() {
-        progress.say(format!("start {name}"));
         if name != CURIA {
-            report.setting(name, product.version());
+            run.report.setting(name, product.version());
         }
-        let place = site.place().beside(at);
-        clusters.push((
-            name,
-            place.start(product, &options.server.flags, options.servers)?,
-        ));
+        clusters.push((name, run.cluster(at, &product, flags, servers)?));
     }
-    let workloads = if options.only.is_empty() {
-        &WORKLOADS[..]
-    } else {
-        &options.only
-    };
-    let mut peers = Table::new(
-        format!(
-            "{} servers: CPU time, and each peer's ÷ curia's",
-            options.servers
-        ),
-        &[
-            "operation",
-            "clients",
-            "curia µs",
-            "p50 ms",
-            "etcd",
-            "consul",
-        ],
-    );
-    let mut builds = Table::new(
-        "curia ÷ the earlier build",
-        &[
-            "operation",
-            "before µs",
-            "CPU time",
-            "Raft's thread",
-            "p50",
-            "p99",
-        ],
-    );
-    for workload in workloads {
-        let all = measure(workload, &mut clusters, options.rounds, &mut progress)?;
+    let title = format!("{servers} servers: CPU time, and each peer's ÷ curia's");
+    for workload in chosen(&options.only, &WORKLOADS) {
+        let all = measure(&mut run, workload, &mut clusters, options.rounds)?;
         let (own, others) = all.split_first().expect("curia runs every workload");
-        let other = |name| others.iter().find(|it| it.subject == name);
-        let ratio = |it: &Measured| ratios(&it.slices, &own.slices, Slice::cpu_us);
-        let mut cells = vec![
-            workload.title.into(),
-            workload.clients.to_string(),
-            spread(&own.slices, Slice::cpu_us).to_string(),
-            optional(median(&own.slices, Slice::p50_ms)),
-        ];
-        cells.extend(
-            ["etcd", "consul"]
-                .map(|peer| other(peer).map_or(DASH.into(), |it| ratio(it).to_string())),
-        );
-        peers.row(cells);
-        if let Some(before) = other(BEFORE) {
-            let ratio =
-                |figure: fn(&Slice) -> Option<f64>| ratios(&own.slices, &before.slices, figure);
-            builds.row(vec![
-                workload.title.into(),
-                optional(median(&before.slices, Slice::cpu_us)),
-                ratio(Slice::cpu_us).to_string(),
-                ratios(&own.raft_us, &before.raft_us, |us| *us).to_string(),
-                optional(ratio(Slice::p50_ms).median()),
-                optional(ratio(Slice::p99_ms).median()),
-            ]);
+        let named = |name| others.iter().find(|other| other.subject == name);
+        let ratio = |other: &Measured| ratios(&other.slices, &own.slices, Slice::cpu_us);
+        let cells = cells! {
+            "operation" => workload.title,
+            "clients" => workload.clients,
+            "curia µs" => spread(&own.slices, Slice::cpu_us),
+            "p50 ms" => median(&own.slices, Slice::p50_ms),
+            "etcd" => named("etcd").map(ratio),
+            "consul" => named("consul").map(ratio),
+        };
+        run.row(&title, cells);
+        if let Some(before) = named(BEFORE) {
+            let cells = cells! {
+                "operation" => workload.title,
+                "before µs" => median(&before.slices, Slice::cpu_us),
+                "CPU time" => ratios(&own.slices, &before.slices, Slice::cpu_us),
+                "Raft's thread" => ratios(&own.raft_us, &before.raft_us, |us| *us),
+                "p50" => ratios(&own.slices, &before.slices, Slice::p50_ms).median(),
+                "p99" => ratios(&own.slices, &before.slices, Slice::p99_ms).median(),
+            };
+            run.row("curia ÷ the earlier build", cells);
         }
         for measured in &all {
-            report.raw(&Row {
+            run.report.raw(&Row {
                 workload: workload.title.into(),
                 subject: measured.subject.into(),
                 cpu_us: measured.slices.iter().map(Slice::cpu_us).collect(),
@@ -166,19 +129,13 @@ pub fn run(options: &Options) -> Result<()> {
             });
         }
     }
-    progress.clear();
-    peers.drop_empty_columns();
-    report.table(peers);
-    if !builds.is_empty() {
-        report.table(builds);
-    }
-    report.note(format!(
+    run.note(format!(
         "{} slices each, at the leader. curia and Consul got the requests of Consul's Go client, which accepts gzip, and \
          etcd got gRPC. etcd's watches stand for both kinds of watchers. Every response was decoded and checked, and \
          latencies include that.",
         options.rounds
     ));
-    options.common.finish(&report)
+    run.finish()
 }
 
 /// The subjects with their names, curia first.
@@ -204,40 +161,35 @@ fn products(options: &Options) -> Result<Vec<(&'static str, Product)>> {
 }
 
 fn measure(
+    run: &mut Run<'_>,
     workload: &Workload,
     clusters: &mut [(&'static str, Cluster)],
     rounds: u32,
-    progress: &mut Progress,
 ) -> Result<Vec<Measured>> {
     let mut subjects = Vec::new();
-    for (name, cluster) in clusters
-        .iter_mut()
-        .filter(|(_, it)| workload.runs_on(it.product()))
-    {
-        progress.say(format!("{}: prepare {name}", workload.name));
-        let prepared = Prepared::new(*workload, cluster)?;
-        let leader = cluster.wait_ready()?;
-        subjects.push((*name, cluster.pid(leader), prepared, cluster));
+    for (name, cluster) in clusters {
+        if workload.runs_on(cluster.product()) {
+            run.progress
+                .say(format!("{}: prepare {name}", workload.name));
+            let prepared = Prepared::new(*workload, cluster)?;
+            let leader = cluster.wait_ready()?;
+            subjects.push((*name, cluster.pid(leader), prepared, cluster));
+        }
     }
-    let slices = Runner::new(rounds as usize)
-        .with_warm_up()
-        .run(subjects.len(), |step| {
-            let (name, _, prepared, cluster) = &mut subjects[step.subject];
-            progress.say(format!("{}: {name}, {step}", workload.name));
-            prepared.measure(cluster)
-        })?;
-    let measured = subjects
-        .iter()
-        .zip(slices)
-        .map(|((subject, leader, ..), slices)| {
-            let main_us =
-                |slice: &Slice| slice.us_per_success(slice.cost.threads.ns_of((*leader)?)?);
-            let raft_us = slices.iter().map(main_us).collect();
-            Measured {
-                subject,
-                slices,
-                raft_us,
-            }
+    let runner = Runner::new(rounds as usize).with_warm_up();
+    let slices = run.alternate(workload.name, runner, &mut subjects, |subject| {
+        let (_, _, prepared, cluster) = subject;
+        prepared.measure(cluster)
+    })?;
+    let mut all = Vec::new();
+    for ((subject, leader, ..), slices) in subjects.into_iter().zip(slices) {
+        let main_us = |slice: &Slice| slice.us_per_success(slice.cost.threads.ns_of(leader?)?);
+        let raft_us = slices.iter().map(main_us).collect();
+        all.push(Measured {
+            subject,
+            slices,
+            raft_us,
         });
-    Ok(measured.collect())
+    }
+    Ok(all)
 }

@@ -86,12 +86,7 @@ fn ledger(keys: usize, value_bytes: usize) -> Ledger {
 }
 
 fn puts(in_flight: usize, until: Until) -> Rung {
-    Rung {
-        op: Op::Put,
-        consistency: Consistency::Default,
-        in_flight,
-        until,
-    }
+    super::rung(Op::Put, in_flight, until)
 }
 
 #[test]

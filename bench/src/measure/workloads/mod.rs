@@ -18,7 +18,7 @@ use crate::{
     harness::cluster::{Cluster, Product},
     measure::{
         counters::Meter,
-        load::{Consistency, Grpc, Http, Load, Mux, Op, Outcome, Rung, Until, Unwatched},
+        load::{Grpc, Http, Load, Mux, Op, Outcome, Rung, Until, Unwatched, rung},
         slice::Slice,
     },
 };
@@ -205,7 +205,7 @@ impl Prepared {
         meter.measure(|| match clients {
             Clients::Requests(load) => {
                 let op = if is_put { Op::Put } else { Op::Get };
-                let rung = rung(op, workload.clients, workload.requests);
+                let rung = rung(op, workload.clients, Until::Requests(workload.requests));
                 let outcome = run(cluster, &mut **load, data, rung)?;
                 if starts_ttls {
                     sleep(TTL_START);
@@ -215,7 +215,8 @@ impl Prepared {
                 Ok(outcome)
             }
             Clients::Watchers(watchers) => watchers.follow(workload.requests, || {
-                run(cluster, &mut **writer, data, rung(Op::Put, 1, 1)).map(drop)
+                let change = rung(Op::Put, 1, Until::Requests(1));
+                run(cluster, &mut **writer, data, change).map(drop)
             }),
         })
     }
@@ -241,29 +242,14 @@ fn load(
     })
 }
 
-fn rung(op: Op, in_flight: usize, requests: u64) -> Rung {
-    Rung {
-        op,
-        consistency: Consistency::Default,
-        in_flight,
-        until: Until::Requests(requests),
-    }
-}
-
 /// Writes each key once.
 fn fill(workload: &Workload) -> Rung {
-    rung(
-        Op::Put,
-        FILL_IN_FLIGHT.min(workload.keys),
-        workload.keys as u64,
-    )
+    let until = Until::Requests(workload.keys as u64);
+    rung(Op::Put, FILL_IN_FLIGHT.min(workload.keys), until)
 }
 
 /// Runs load in which every response must be right.
 fn run(cluster: &Cluster, load: &mut dyn Load, data: &mut Data, rung: Rung) -> Result<Outcome> {
     let outcome = load.run(&rung, data, &mut Unwatched)?;
-    if outcome.failed() > 0 {
-        return Err(cluster.failure(&format!("requests failed: {:?}", outcome.errors)));
-    }
-    Ok(outcome)
+    cluster.check_succeeded(&outcome).map(|()| outcome)
 }

@@ -23,7 +23,7 @@ use crate::{
         cluster::wait_until,
         command::Progress,
         http::Api,
-        report::table::{Table, number, optional},
+        report::table::{Table, cells},
     },
     verify::nemesis::network::Place,
 };
@@ -241,31 +241,20 @@ fn probe(
 fn table(options: &Options, rows: &[Row]) -> Table {
     let key = (options.rsa_bits.as_ref()).map_or("ECDSA".into(), |bits| format!("RSA-{bits}"));
     let (clients, watchers) = (options.clients, options.clients * options.watchers);
-    let mut table = Table::new(
-        format!("{clients} client agents with {watchers} watchers, on 3 servers with {key} keys"),
-        &[
-            "scene",
-            "first write, s",
-            "all attached, s",
-            "false verdicts",
-            "lost locks",
-            "handshakes per agent",
-            "dead agent's lock released, s",
-            "generator's lag, s",
-        ],
-    );
-    let count = |it: Option<usize>| it.map_or(optional(None), |it| it.to_string());
+    let title =
+        format!("{clients} client agents with {watchers} watchers, on 3 servers with {key} keys");
+    let mut table = Table::new(title, &[]);
     for row in rows {
-        table.row(vec![
-            row.scene.name(),
-            optional(row.times.first_write_s),
-            optional(row.times.all_attached_s),
-            count(row.false_verdicts),
-            count(row.lost_locks),
-            number(row.handshakes_per_agent),
-            optional(row.times.lock_released_s),
-            number(row.times.generator_lag_s),
-        ]);
+        table.push(cells! {
+            "scene" => row.scene.name(),
+            "first write, s" => row.times.first_write_s,
+            "all attached, s" => row.times.all_attached_s,
+            "false verdicts" => row.false_verdicts,
+            "lost locks" => row.lost_locks,
+            "handshakes per agent" => row.handshakes_per_agent,
+            "dead agent's lock released, s" => row.times.lock_released_s,
+            "generator's lag, s" => row.times.generator_lag_s,
+        });
     }
     table
 }

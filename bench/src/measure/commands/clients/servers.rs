@@ -41,13 +41,7 @@ impl Servers {
         let config = merged(&acls, authority.config(&of_servers));
         let file = home.path().join("server.json");
         fs::write(&file, config.to_string()).context(|| format!("write {}", file.display()))?;
-        let mut cluster = Cluster::new(
-            product,
-            SERVERS,
-            site.network(),
-            site.data_dir(),
-            site.keep_data,
-        )?;
+        let mut cluster = site.place().cluster(product, SERVERS)?;
         cluster.start_all(&curia::Flags(vec![format!(
             "-config-file={}",
             file.display()

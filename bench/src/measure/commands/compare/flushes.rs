@@ -11,17 +11,12 @@ use crate::{
         report::table::{number, optional},
     },
     measure::{
-        load::{Consistency, Op, Rung, Until, Unwatched},
+        load::{Op, Rung, Until, Unwatched, rung},
         subject::Subject,
     },
 };
 
-const LONE_WRITES: Rung = Rung {
-    op: Op::Put,
-    consistency: Consistency::Default,
-    in_flight: 1,
-    until: Until::Requests(200),
-};
+const LONE_WRITES: Rung = rung(Op::Put, 1, Until::Requests(200));
 const BLOCK_BYTES: f64 = 4096.0;
 /// The part of the expected counts that must be seen.
 const SEEN_MIN: f64 = 0.9;

@@ -13,19 +13,18 @@ use crate::{
     Result,
     harness::{
         command::{
-            Common, CuriaBinary, CuriaFlags, LadderOptions, Peer, PeerBinary, Progress,
-            ShapeOptions, Sizes,
+            Common, CuriaBinary, CuriaFlags, LadderOptions, Peer, PeerBinary, ShapeOptions, Sizes,
         },
         report::{
-            Report,
-            row::{Row, ladder},
+            row::Row,
             spread::SLICES_PUBLISHED_MIN,
-            table::{Table, number, optional},
+            table::{Cells, cells, number, optional},
         },
     },
     measure::{
-        host::{PROBE_INTERVAL, Probe, Stalls},
+        host::{PROBE_INTERVAL, Probe},
         load::{Op, Rung, Shape, Until, quantile_ms},
+        run::Run,
         runner::{Figure, Runner, ratios, spread},
         slice::Slice,
         subject::{Protocol, Subject},
@@ -58,15 +57,6 @@ const RATIOS: [Figure<Slice>; 8] = [
     ("switches per op", |it| {
         it.per_success(it.cost.context_switches)
     }),
-];
-
-const TAIL_COLUMNS: [&str; 6] = [
-    "slice",
-    "p99",
-    "max",
-    "longest plain flush",
-    "latest wake-up",
-    "stolen",
 ];
 
 /// Options of the subcommand.
@@ -114,222 +104,165 @@ pub fn run(options: &Options) -> Result<()> {
         Peer::Consul => Protocol::Http,
         Peer::Etcd | Peer::Nats | Peer::Oxia | Peer::Zookeeper => Protocol::Native,
     });
-    let site = options.common.site()?;
-    let mut report = options.common.report("compare", &site);
-    let mut progress = Progress::new();
-    let mut pairs = Vec::new();
     let shape = options.shape.shape();
     let keys = options.peer_keys.unwrap_or(shape.keys);
-    let peer_shape = Shape { keys, ..shape };
-    let mut notes = vec![format!(
-        "curia had {shape}, and {} {peer_shape}.",
-        peer.name()
-    )];
-    let mut medians = Table::new(
-        format!(
-            "Medians of {} slices, and their ranges",
-            options.ladder.rounds
-        ),
-        &[
-            "servers",
-            "in flight",
-            "figure",
-            "curia",
-            peer.name(),
-            "curia ÷ peer",
-        ],
-    );
-    let title = format!(
-        "curia {} ÷ {} {}, medians: above 1 more, below 1 less",
-        options.protocol.name(),
+    let shapes = [shape, Shape { keys, ..shape }];
+    let mut run = Run::new(&options.common, "compare")?;
+    run.report.setting(peer.name(), peer.version());
+    run.report.setting("curia", &options.server.flags);
+    run.note(format!(
+        "curia had {shape}, and {} {}.",
         peer.name(),
-        peer_protocol.name()
-    );
-    let mut columns = vec!["servers", "in flight", "op"];
-    columns.extend(RATIOS.map(|(name, _)| name));
-    let mut ratio_table = Table::new(title, &columns);
-    let mut tails = Table::new(
-        "The tail of each slice beside the host's stalls, ms",
-        &TAIL_COLUMNS,
-    );
+        shapes[1]
+    ));
     let mut probe = None;
     if let Some(rate) = options.rate {
-        report.about(ABOUT_OPEN_LOOP);
-        probe = Some(Probe::new(site.place().data_dir)?);
-        notes.push(format!(
+        run.report.about(ABOUT_OPEN_LOOP);
+        probe = Some(Probe::new(run.site.data_dir())?);
+        run.note(format!(
             "A probe made one plain durable write of 4 KiB on the same disk, {PROBE_INTERVAL:?} after the last. The \
              disk's counts include these. Stolen time is summed over the cores."
         ));
-        notes.push(format!(
+        run.note(format!(
             "An open loop of {rate} requests per second. A request is sent late if the generator is busy or \
              all slots are taken, and its latency includes that."
         ));
     }
+    let flags = options.server.flags.or_cluster_key();
     for &servers in &options.servers.0 {
-        progress.say(format!("{servers} servers each: start"));
-        let place = site.place();
-        let beside = place.beside(1);
-        let flags = &options.server.flags.or_cluster_key();
-        let mut ours = Subject::start_with(
-            curia.clone(),
-            flags,
-            options.protocol,
-            servers,
-            shape,
-            &place,
-        )?;
-        let mut theirs = Subject::start(peer.clone(), peer_protocol, servers, peer_shape, &beside)?;
-        for subject in [&mut ours, &mut theirs] {
-            progress.say(format!("{servers} servers: fill {}", subject.label()));
+        let mut subjects = [
+            run.subject(0, &curia, &flags, servers, options.protocol, shapes[0])?,
+            run.subject(1, &peer, &flags, servers, peer_protocol, shapes[1])?,
+        ];
+        for subject in &mut subjects {
+            run.progress.say(format!("fill {}", subject.label()));
             subject.aim_at_leader()?;
-            subject.fill(&mut progress)?;
-            let remark = subject.cluster().remark_on_tls();
-            if !notes.contains(&remark) {
-                notes.push(remark);
-            }
+            subject.fill(&mut run.progress)?;
+            run.note(subject.cluster().remark_on_tls());
         }
-        notes.push(flushes::verify(&mut ours, &mut theirs, servers)?);
+        let [ours, theirs] = &mut subjects;
+        run.note(flushes::verify(ours, theirs, servers)?);
         for &in_flight in &options.ladder.in_flight {
-            let probe = probe.as_mut().map(|probe| (probe, &mut tails));
-            let slices = measure(
-                options,
-                in_flight,
-                [&mut ours, &mut theirs],
-                probe,
-                &mut progress,
-            )?;
-            add_medians([servers, in_flight], &slices, &mut medians, &mut report);
-            let [a, b] = &slices;
-            let rung = options.ladder.slice(in_flight, 1);
-            let ours = Row::new(ours.label(), servers, &rung, shape, a);
-            let theirs = Row::new(theirs.label(), servers, &rung, peer_shape, b);
-            ratio_table.row(ratio_cells(&ours, &slices));
-            for (row, slices) in [(&ours, a), (&theirs, b)] {
-                report.raw(row);
-                report.histogram(row.tag(), &Slice::total(slices).outcome.latency);
+            let rung = options.ladder.slice(in_flight, options.ladder.rounds);
+            let (slices, tails) = measure(&mut run, options, &rung, &mut subjects, probe.as_mut())?;
+            let row = |at: usize| {
+                Row::new(
+                    subjects[at].label(),
+                    servers,
+                    &rung,
+                    shapes[at],
+                    &slices[at],
+                )
+            };
+            record(&mut run, peer.name(), &[row(0), row(1)], &slices);
+            for tail in tails {
+                run.row("The tail of each slice beside the host's stalls, ms", tail);
             }
-            progress.line(format!(
-                "{servers} servers, {in_flight} in flight: {}/s against {}/s",
-                number(ours.rate),
-                number(theirs.rate)
-            ));
-            pairs.push((ours, theirs));
         }
-        for subject in [&mut ours, &mut theirs] {
-            progress.say(format!("read back {}", subject.label()));
-            let leader = subject.aim_at_leader()?;
-            subject.verify(leader)?;
+        for subject in &mut subjects {
+            run.progress.say(format!("read back {}", subject.label()));
+            subject.verify()?;
         }
-    }
-    progress.clear();
-    let (ours, theirs): (Vec<Row>, Vec<Row>) = pairs.iter().cloned().unzip();
-    for rows in [&ours, &theirs] {
-        report.table(ladder(rows[0].subject.clone(), rows));
-    }
-    report.table(ratio_table);
-    report.table(medians);
-    if !tails.is_empty() {
-        report.table(tails);
     }
     if (options.ladder.rounds as usize) < SLICES_PUBLISHED_MIN {
-        notes.push(format!(
+        run.note(format!(
             "A published figure needs --rounds {SLICES_PUBLISHED_MIN} or more."
         ));
     }
-    notes.into_iter().for_each(|note| report.note(note));
-    report.setting(peer.name(), peer.version());
-    report.setting("curia", &options.server.flags);
-    report.note(format!(
+    run.note(format!(
         "Taken in turns, {} slices for each rung, both clusters running; every acknowledged write of \
          both was read back.",
         options.ladder.rounds
     ));
-    report.note(peer_protocol.remark_on(&peer));
-    options.common.finish(&report)
+    run.note(peer_protocol.remark_on(&peer));
+    run.finish()
 }
 
-/// The slices of curia and of the peer. With a probe, each adds a row to its table.
+/// The slices of curia and of the peer, and with a probe a row on the tail of each.
 fn measure(
+    run: &mut Run<'_>,
     options: &Options,
-    in_flight: usize,
-    mut subjects: [&mut Subject; 2],
-    mut probe: Option<(&mut Probe, &mut Table)>,
-    progress: &mut Progress,
-) -> Result<[Vec<Slice>; 2]> {
-    let closed = options.ladder.slice(in_flight, options.ladder.rounds);
+    closed: &Rung,
+    subjects: &mut [Subject; 2],
+    mut probe: Option<&mut Probe>,
+) -> Result<([Vec<Slice>; 2], Vec<Cells>)> {
     let until = match (options.rate, closed.until) {
         (Some(per_second), Until::Time(time)) => Until::OpenLoop { per_second, time },
         (_, until) => until,
     };
-    let rung = Rung { until, ..closed };
-    for subject in &mut subjects {
-        progress.say(format!(
-            "{}, {in_flight} in flight: warm up",
-            subject.label()
-        ));
+    let rung = Rung { until, ..*closed };
+    for subject in subjects.iter_mut() {
+        run.progress.say(format!("warm up {}", subject.label()));
         subject.aim_at_leader()?;
-        subject.warm_up(&closed, options.ladder.warm_up)?;
+        subject.warm_up(closed, options.ladder.warm_up)?;
     }
-    Runner::new(options.ladder.rounds as usize).run_array(|step| {
-        let label = subjects[step.subject].label();
-        progress.say(format!("{label}, {in_flight} in flight, {step}"));
+    let mut tails = Vec::new();
+    let slices = Runner::new(options.ladder.rounds as usize).run_array(|step| {
+        let name = format!("{}, {step}", subjects[step.subject].label());
+        run.progress
+            .say(format!("{} in flight, {name}", rung.in_flight));
         // curia's snapshot, and the other one's flushes and page writes, should not fall into this slice.
         subjects[0].cluster().wait_idle()?;
         subjects[0].wait_for_idle_disk()?;
-        let mut measure = || subjects[step.subject].measure(&rung, progress);
-        let Some((probe, tails)) = &mut probe else {
+        let mut measure = || subjects[step.subject].measure(&rung, &mut run.progress);
+        let Some(probe) = &mut probe else {
             return measure();
         };
         let (slice, stalls) = probe.during(measure)?;
-        tails.row(tail_cells(format!("{label}, {step}"), &slice, stalls));
+        tails.push(cells! {
+            "slice" => name,
+            "p99" => slice.p99_ms(),
+            "max" => quantile_ms(&slice.outcome.latency, 1.0),
+            "longest plain flush" => stalls.flush_max_ms,
+            "latest wake-up" => stalls.wake_up_max_ms,
+            "stolen" => stalls.stolen_ms.map(|ms| ms as f64),
+        });
         Ok(slice)
-    })
+    })?;
+    Ok((slices, tails))
 }
 
-fn tail_cells(name: String, slice: &Slice, stalls: Stalls) -> Vec<String> {
-    let figures = [
-        slice.p99_ms(),
-        quantile_ms(&slice.outcome.latency, 1.0),
-        Some(stalls.flush_max_ms),
-        Some(stalls.wake_up_max_ms),
-        stalls.stolen_ms.map(|ms| ms as f64),
-    ];
-    [name].into_iter().chain(figures.map(optional)).collect()
-}
-
-fn add_medians(
-    [servers, in_flight]: [usize; 2],
-    [ours, theirs]: &[Vec<Slice>; 2],
-    table: &mut Table,
-    report: &mut Report,
-) {
+/// Adds one rung to each product's table, to that of the ratios, and to that of the medians.
+fn record(run: &mut Run<'_>, peer: &'static str, rows: &[Row; 2], slices: &[Vec<Slice>; 2]) {
+    for (row, slices) in rows.iter().zip(slices) {
+        run.row(&row.subject, row.cells());
+        run.report.raw(row);
+        run.report.latencies(row.tag(), slices);
+    }
+    let [ours, theirs] = slices;
+    let (servers, in_flight) = (rows[0].servers, rows[0].in_flight);
+    let [our_rate, their_rate] = rows.each_ref().map(|row| number(row.rate));
+    run.progress.line(format!(
+        "{servers} servers, {in_flight} in flight: {our_rate}/s against {their_rate}/s"
+    ));
+    let op = if rows[0].op == Op::Put { "put" } else { "get" };
+    let mut cells = cells! { "servers" => servers, "in flight" => in_flight, "op" => op };
+    cells.extend(
+        RATIOS.map(|(name, figure)| (name, optional(ratios(ours, theirs, figure).median()))),
+    );
+    let [curia, other] = rows.each_ref().map(|row| &row.subject);
+    run.row(
+        &format!("{curia} ÷ {other}, medians: above 1 more, below 1 less"),
+        cells,
+    );
+    let title = format!("Medians of {} slices, and their ranges", ours.len());
     for (name, figure) in FIGURES {
         let rounds = ours.iter().zip(theirs);
         let values = Vec::from_iter(rounds.filter_map(|(a, b)| figure(a).zip(figure(b))));
         if values.is_empty() {
             continue;
         }
-        table.row(vec![
-            servers.to_string(),
-            in_flight.to_string(),
-            name.into(),
-            spread(ours, figure).to_string(),
-            spread(theirs, figure).to_string(),
-            ratios(ours, theirs, figure).to_string(),
-        ]);
-        report.raw(
+        let cells = cells! {
+            "servers" => servers,
+            "in flight" => in_flight,
+            "figure" => name,
+            "curia" => spread(ours, figure),
+            peer => spread(theirs, figure),
+            "curia ÷ peer" => ratios(ours, theirs, figure),
+        };
+        run.row(&title, cells);
+        run.report.raw(
             &json!({"servers": servers, "in_flight": in_flight, "figure": name, "slices": values}),
         );
     }
-}
-
-fn ratio_cells(row: &Row, [ours, theirs]: &[Vec<Slice>; 2]) -> Vec<String> {
-    let op = if row.op == Op::Put { "put" } else { "get" };
-    let mut cells = vec![
-        row.servers.to_string(),
-        row.in_flight.to_string(),
-        op.into(),
-    ];
-    cells.extend(RATIOS.map(|(_, figure)| optional(ratios(ours, theirs, figure).median())));
-    cells
 }

@@ -3,20 +3,21 @@
 //! A refused request is replaced at once, as by a client without a back-off. Afterwards every acknowledged
 //! write is read back.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::json;
 
-use super::{SERVERS, run::Run, side::Sampled};
+use super::{SERVERS, Setup, sample};
 use crate::{
     Result,
     harness::{
-        cluster::{Product, curia::Flags},
+        cluster::curia::Flags,
         process::descriptor_limit,
-        report::table::{Table, number, optional},
+        report::table::{cells, optional},
     },
     measure::{
-        load::{Op, Outcome, Rung, Until},
+        load::{Op, Outcome, Until, rung},
+        run::Run,
         subject::Protocol,
     },
 };
@@ -30,87 +31,60 @@ const NATIVE_IN_FLIGHT: usize = 65_536;
 /// Descriptors that this process and a server need besides the load's connections.
 const OTHER_DESCRIPTORS: usize = 1_000;
 
-const COLUMNS: &[&str] = &[
-    "build",
-    "protocol",
-    "in flight",
-    "per s",
-    "÷ rate at 2,048",
-    "p99 ms",
-    "% refused",
-    "refusal p50 ms",
-    "refusal p99 ms",
-    "other failures",
-    "elections",
-];
-
-pub(super) fn measure(run: &mut Run<'_>, baseline: &Product) -> Result<()> {
+pub(super) fn measure(run: &mut Run<'_>, setup: &Setup<'_>) -> Result<()> {
     let connections_max = descriptor_limit().saturating_sub(OTHER_DESCRIPTORS);
-    let curia = run.curia.clone();
-    let mut table = Table::new(
-        "Puts under overload: HTTP on one executor, native with default flags",
-        COLUMNS,
-    );
+    let connections = connections_max.clamp(1, HTTP_IN_FLIGHT);
+    let shape = setup.options.shape.shape();
+    let until = Until::Time(Duration::from_secs_f64(setup.options.seconds));
+    let title = "Puts under overload: HTTP on one executor, native with default flags";
     // HTTP's limit is per executor, and a process may lack the descriptors to exceed several.
     for (protocol, in_flight, flags) in [
-        (
-            Protocol::Http,
-            connections_max.clamp(1, HTTP_IN_FLIGHT),
-            Flags::ONE_EXECUTOR,
-        ),
-        (Protocol::Native, NATIVE_IN_FLIGHT, "default"),
+        (Protocol::Http, connections, Flags::default()),
+        (Protocol::Native, NATIVE_IN_FLIGHT, Flags(Vec::new())),
     ] {
-        for build in [("baseline", baseline), ("new", &curia)] {
-            let mut side = run.start(0, build, flags, SERVERS, protocol)?;
-            side.subject.fill(&mut run.progress)?;
-            let until = Until::Time(Duration::from_secs_f64(run.options.seconds));
-            let rung = |in_flight| Rung {
-                until,
-                ..run.rung(Op::Put, in_flight)
-            };
-            let admitted = side.sample(&rung(ADMITTED_IN_FLIGHT.min(in_flight)))?;
-            let term = side.subject.cluster().term();
-            let outcome = side.sample(&rung(in_flight))?.outcome;
+        for (build, product) in [("baseline", setup.baseline()), ("new", &setup.curia)] {
+            let mut subject = run.subject(0, product, &flags, SERVERS, protocol, shape)?;
+            subject.fill(&mut run.progress)?;
+            let admitted = rung(Op::Put, ADMITTED_IN_FLIGHT.min(in_flight), until);
+            let admitted = sample(&mut subject, &admitted)?;
+            let term = subject.cluster().term();
+            let outcome = sample(&mut subject, &rung(Op::Put, in_flight, until))?.outcome;
             // Closes the connections, whose descriptors the next steps need.
-            side.subject.switch(protocol)?;
-            let terms = side.subject.cluster().term().zip(term);
+            subject.switch(protocol)?;
+            let terms = subject.cluster().term().zip(term);
             let elections = terms.map(|(now, then)| now.saturating_sub(then) as f64);
-            let leader = side.subject.aim_at_leader()?;
-            side.subject.verify(leader)?;
+            subject.verify()?;
 
             let figures = figures(&outcome, admitted.outcome.rate(), elections);
-            let mut cells = vec![build.0.into(), protocol.name().into()];
-            cells.push(number(in_flight as f64));
-            cells.extend(figures.map(optional));
-            table.row(cells);
-            let named = COLUMNS[3..].iter().zip(figures);
+            let mut cells = cells! { "build" => build, "protocol" => protocol.name(), "in flight" => in_flight as f64 };
+            cells.extend(figures.map(|(name, figure)| (name, optional(figure))));
+            run.row(title, cells);
             run.report.raw(&json!({
-                "row": "overload",
-                "side": build.0,
-                "protocol": protocol,
-                "in_flight": in_flight,
-                "figures": std::collections::BTreeMap::from_iter(named),
-                "errors": outcome.errors,
+                "row": "overload", "side": build, "protocol": protocol, "in_flight": in_flight,
+                "figures": BTreeMap::from(figures), "errors": outcome.errors,
             }));
         }
     }
-    run.report.table(table);
     Ok(())
 }
 
-/// The figures under [`COLUMNS`], from the rate on.
-fn figures(outcome: &Outcome, admitted_rate: f64, elections: Option<f64>) -> [Option<f64>; 8] {
+fn figures(
+    outcome: &Outcome,
+    admitted_rate: f64,
+    elections: Option<f64>,
+) -> [(&'static str, Option<f64>); 8] {
     let (refused, failed) = (outcome.refusals.len(), outcome.failed());
+    let refused_share = refused as f64 / (outcome.succeeded() + failed) as f64;
     let ms = |ns: u64| ns as f64 / 1e6;
     let refusal_ms = |at| (refused > 0).then(|| ms(outcome.refusals.value_at_quantile(at)));
     [
-        Some(outcome.rate()),
-        Some(outcome.rate() / admitted_rate),
-        Some(ms(outcome.latency.value_at_quantile(0.99))),
-        Some(100.0 * refused as f64 / (outcome.succeeded() + failed) as f64),
-        refusal_ms(0.5),
-        refusal_ms(0.99),
-        Some((failed - refused) as f64),
-        elections,
+        ("per s", Some(outcome.rate())),
+        ("÷ rate at 2,048", Some(outcome.rate() / admitted_rate)),
+        ("p99 ms", Some(ms(outcome.latency.value_at_quantile(0.99)))),
+        ("% refused", Some(100.0 * refused_share)),
+        ("refusal p50 ms", refusal_ms(0.5)),
+        ("refusal p99 ms", refusal_ms(0.99)),
+        ("other failures", Some((failed - refused) as f64)),
+        ("elections", elections),
     ]
 }

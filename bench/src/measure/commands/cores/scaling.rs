@@ -13,22 +13,23 @@ use curia_harness::poll;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{
-    SERVERS,
-    run::{ROUNDS, Run},
-    side::{METRICS_SETTLE, REQUEST_MAX, Side},
-};
+use super::{METRICS_SETTLE, REQUEST_MAX, SERVERS, Setup};
 use crate::{
     Error, Result,
     harness::{
-        cluster::{Cluster, Node, Product, curia, operator, wait_until},
-        report::table::{Table, number, optional},
+        cluster::{
+            Cluster, Node,
+            curia::{self, Flags},
+            operator, wait_until,
+        },
+        report::table::{cells, number},
     },
     measure::{
         counters::Meter,
         load::Outcome,
-        runner::{Runner, median, ratios},
-        subject::Protocol,
+        run::Run,
+        runner::{median, ratios},
+        subject::{Protocol, Subject},
     },
 };
 
@@ -79,46 +80,29 @@ struct Sample {
     shared_writes_per_put: Option<f64>,
 }
 
-/// Measures the row. With a `baseline`, its cluster of one shard is a further side.
-pub(super) fn measure(run: &mut Run<'_>, baseline: Option<&Product>) -> Result<()> {
-    let curia = run.curia.clone();
-    let mut builds = vec![("new", &curia, 1), ("new", &curia, SHARDS)];
-    builds.extend(baseline.map(|baseline| ("baseline", baseline, 1)));
+/// Measures the row. With `--baseline`, its cluster of one shard is a further side.
+pub(super) fn measure(run: &mut Run<'_>, setup: &Setup<'_>) -> Result<()> {
+    let mut builds = vec![("new", &setup.curia, 1), ("new", &setup.curia, SHARDS)];
+    builds.extend(setup.given.iter().map(|baseline| ("baseline", baseline, 1)));
+    let shape = setup.options.shape.shape();
     let mut sides = Vec::new();
-    for (nth, (name, product, shards)) in builds.into_iter().enumerate() {
-        let flags = format!("-executors={EXECUTORS} -shards={shards}");
-        sides.push(run.start(nth, (name, product), &flags, SERVERS, Protocol::Http)?);
+    for (nth, (build, product, shards)) in builds.into_iter().enumerate() {
+        let executors = format!("-executors={EXECUTORS}");
+        let flags = Flags(vec![executors, format!("-shards={shards}")]);
+        let subject = run.subject(nth, product, &flags, SERVERS, Protocol::Http, shape)?;
+        sides.push((format!("{build}, {flags}"), subject));
     }
-    let columns = [
-        "puts",
-        "side",
-        "per s",
-        "busiest thread",
-        "all servers",
-        "first ÷ busiest",
-        "all ÷ first",
-        "shards led",
-        "puts per flush",
-        "crossings",
-        "shared writes",
-    ];
-    let title =
-        "`curia benchmark` at the leader: µs of CPU time per put, and ratios to the first side";
-    let mut table = Table::new(title, &columns);
-
-    await_gathering(run, sides[1].subject.cluster(), "the bootstrap")?;
-    compare(run, &mut sides, NATIVE, &mut table)?;
-    compare(run, &mut sides, HTTP, &mut table)?;
+    await_gathering(run, sides[1].1.cluster(), "the bootstrap")?;
+    compare(run, setup, &mut sides, NATIVE)?;
+    compare(run, setup, &mut sides, HTTP)?;
     sides.truncate(2);
-    for side in &mut sides {
-        run.progress.say(format!("restart {}", side.name));
-        restart_in_turn(side.subject.cluster())?;
+    for (name, subject) in &mut sides {
+        run.progress.say(format!("restart {name}"));
+        restart_in_turn(subject.cluster())?;
     }
-    await_gathering(run, sides[1].subject.cluster(), "the last restart")?;
-    compare(run, &mut sides, RESTARTED, &mut table)?;
-
-    run.report.table(table);
-    run.report.note(
+    await_gathering(run, sides[1].1.cluster(), "the last restart")?;
+    compare(run, setup, &mut sides, RESTARTED)?;
+    run.note(
         "`first ÷ busiest` bounds how many times the writes of one shard eight cores could take. It is not a measured \
          rate. The last four columns are of the leader of shard 0; crossings and shared writes are per put.",
     );
@@ -129,15 +113,12 @@ pub(super) fn measure(run: &mut Run<'_>, baseline: Option<&Product>) -> Result<(
 fn await_gathering(run: &mut Run<'_>, cluster: &mut Cluster, since: &str) -> Result<()> {
     let began = Instant::now();
     cluster.wait_ready()?;
-    let leads_all = |node: &Node| {
-        let led = curia::metrics(node, REQUEST_MAX).map(|all| all.get("curia.raft.shards_led"));
-        led.is_ok_and(|led| led == Some(SHARDS.into()))
-    };
+    let leads_all = |position| cluster.check_leads_all(position, SHARDS).is_ok();
     let gathered = poll(GATHER_MAX, || {
-        let is_gathered = cluster.nodes().iter().any(leads_all);
+        let is_gathered = (0..SERVERS).any(leads_all);
         is_gathered.then(|| began.elapsed()).ok_or(())
     });
-    run.report.note(match gathered {
+    run.note(match gathered {
         Ok(time) => {
             let seconds = number(time.as_secs_f64());
             format!("One server led all shards {seconds} s after {since}.")
@@ -164,46 +145,40 @@ fn restart_in_turn(cluster: &mut Cluster) -> Result<()> {
 /// Samples the sides in turns, and adds a row for each.
 fn compare(
     run: &mut Run<'_>,
-    sides: &mut [Side],
+    setup: &Setup<'_>,
+    sides: &mut [(String, Subject)],
     workload: Workload,
-    table: &mut Table,
 ) -> Result<()> {
-    let duration = Duration::from_secs_f64(run.options.seconds) / ROUNDS;
-    let runner = Runner::new(ROUNDS as usize).with_warm_up();
-    let samples = runner.run(sides.len(), |step| {
-        run.progress.say(format!("{}, {step}", workload.name));
-        sample(&run.curia, &mut sides[step.subject], workload, duration)
+    let samples = run.alternate(workload.name, setup.runner, sides, |(_, subject)| {
+        sample(setup, subject, workload)
     })?;
     let first = &samples[0];
-    for (side, own) in sides.iter().zip(&samples) {
-        let figures = [
-            median(own, |sample| Some(sample.rate)),
-            median(own, |sample| sample.busiest_us),
-            median(own, |sample| Some(sample.servers_us)),
-            ratios(first, own, |sample| sample.busiest_us).median(),
-            ratios(own, first, |sample| Some(sample.servers_us)).median(),
-            median(own, |sample| sample.shards_led),
-            median(own, |sample| sample.puts_per_flush),
-            median(own, |sample| sample.crossings_per_put),
-            median(own, |sample| sample.shared_writes_per_put),
-        ];
-        let mut cells = vec![workload.name.to_owned(), side.name.clone()];
-        cells.extend(figures.map(optional));
-        table.row(cells);
-        let raw = json!({"row": workload.name, "side": side.name, "samples": own});
+    let title =
+        "`curia benchmark` at the leader: µs of CPU time per put, and ratios to the first side";
+    for ((side, _), own) in sides.iter().zip(&samples) {
+        let cells = cells! {
+            "puts" => workload.name,
+            "side" => side,
+            "per s" => median(own, |sample| Some(sample.rate)),
+            "busiest thread" => median(own, |sample| sample.busiest_us),
+            "all servers" => median(own, |sample| Some(sample.servers_us)),
+            "first ÷ busiest" => ratios(first, own, |sample| sample.busiest_us).median(),
+            "all ÷ first" => ratios(own, first, |sample| Some(sample.servers_us)).median(),
+            "shards led" => median(own, |sample| sample.shards_led),
+            "puts per flush" => median(own, |sample| sample.puts_per_flush),
+            "crossings" => median(own, |sample| sample.crossings_per_put),
+            "shared writes" => median(own, |sample| sample.shared_writes_per_put),
+        };
+        run.row(title, cells);
+        let raw = json!({"row": workload.name, "side": side, "samples": own});
         run.report.raw(&raw);
     }
     Ok(())
 }
 
-fn sample(
-    generator: &Product,
-    side: &mut Side,
-    workload: Workload,
-    duration: Duration,
-) -> Result<Sample> {
-    side.subject.wait_for_idle_disk()?;
-    let cluster = side.subject.cluster();
+fn sample(setup: &Setup<'_>, subject: &mut Subject, workload: Workload) -> Result<Sample> {
+    subject.wait_for_idle_disk()?;
+    let cluster = subject.cluster();
     let leader = cluster.wait_ready()?;
     let leader = &cluster.nodes()[leader];
     let meter = Meter::of(cluster.pids()).with_threads(|position| format!("server-{position}"));
@@ -211,7 +186,7 @@ fn sample(
     let before = curia::metrics(leader, REQUEST_MAX)?;
     let mut result = None;
     let slice = meter.measure(|| {
-        result = Some(benchmark(generator, leader, workload, duration)?);
+        result = Some(benchmark(setup, leader, workload)?);
         Ok(Outcome::default())
     })?;
     std::thread::sleep(METRICS_SETTLE);
@@ -234,18 +209,13 @@ fn sample(
 }
 
 /// Runs `curia benchmark`, which fails if any request does.
-fn benchmark(
-    generator: &Product,
-    at: &Node,
-    workload: Workload,
-    duration: Duration,
-) -> Result<Benchmarked> {
-    let mut command = Command::new(generator.binary());
+fn benchmark(setup: &Setup<'_>, at: &Node, workload: Workload) -> Result<Benchmarked> {
+    let mut command = Command::new(setup.curia.binary());
     // A token or an address in the environment is meant for another cluster.
     command.env_clear();
     command.args(["benchmark", "-format=json", "-warm-up=0"]);
     command.arg(format!("-http-addr={}", at.at(curia::HTTP_PORT)));
-    command.arg(format!("-duration={}us", duration.as_micros()));
+    command.arg(format!("-duration={}us", setup.slice_time.as_micros()));
     let failure = |why: String| Error::Server(format!("curia benchmark, {}: {why}", workload.name));
     let output = curia_harness::output(command.args(workload.flags));
     let output = output.map_err(|why| failure(why.to_string()))?;

@@ -10,7 +10,7 @@ use crate::{
         report::{
             Report,
             row::{Row, ladder},
-            table::{DASH, Table, group, ms, number},
+            table::{DASH, Table, cells, group, ms},
         },
     },
     measure::pauses::{PAUSE_MIN, Pauses},
@@ -116,40 +116,21 @@ pub(super) fn describe(prepared: &Prepared, levels: &[Level], report: &mut Repor
 }
 
 fn limits(levels: &[Level], report: &mut Report) {
-    let columns = [
-        "product",
-        "servers",
-        "in flight",
-        "leader",
-        "payload Mbit/s",
-        "generator busy %",
-        "limit",
-        "pauses that explain the tail",
-    ];
-    let mut table = Table::new("What limited each row", &columns);
+    let mut table = Table::new("What limited each row", &[]);
     for level in levels {
         let row = &level.row;
         let busy = level.generator_busy();
         let causes = level.tail_causes();
-        table.row(vec![
-            row.subject.clone(),
-            row.servers.to_string(),
-            row.in_flight.to_string(),
-            host_label(level.leader),
-            number(row.rate * (row.key_bytes + row.value_bytes) as f64 * 8.0 / 1e6),
-            format!("{:.0}", (busy * 100.0).floor()),
-            if busy >= GENERATOR_BUSY_MIN {
-                GENERATOR
-            } else {
-                DASH
-            }
-            .into(),
-            if causes.is_empty() {
-                DASH.into()
-            } else {
-                causes.join("; ")
-            },
-        ]);
+        table.push(cells! {
+            "product" => row.subject,
+            "servers" => row.servers,
+            "in flight" => row.in_flight,
+            "leader" => host_label(level.leader),
+            "payload Mbit/s" => row.rate * (row.key_bytes + row.value_bytes) as f64 * 8.0 / 1e6,
+            "generator busy %" => format!("{:.0}", (busy * 100.0).floor()),
+            "limit" => (busy >= GENERATOR_BUSY_MIN).then_some(GENERATOR),
+            "pauses that explain the tail" => (!causes.is_empty()).then(|| causes.join("; ")),
+        });
         let mut raw = json!(row);
         raw["leader"] = host_label(level.leader).into();
         raw["generator_busy"] = busy.into();
@@ -160,27 +141,16 @@ fn limits(levels: &[Level], report: &mut Report) {
 }
 
 fn machines(prepared: &Prepared, report: &mut Report) {
-    let mut table = Table::new(
-        "Hosts",
-        &["host", "cores", "CPU", "memory MiB", "kernel", "disk"],
-    );
+    let mut table = Table::new("Hosts", &[]);
     for (position, machine) in prepared.machines.iter().enumerate() {
-        table.row(vec![
-            host_label(position),
-            machine.cores.to_string(),
-            format!(
-                "{}{}",
-                machine.cpu,
-                if machine.virtualised {
-                    " (virtual)"
-                } else {
-                    ""
-                }
-            ),
-            group(machine.memory_mib as i64),
-            machine.kernel.clone(),
-            machine.data_on.clone(),
-        ]);
+        table.push(cells! {
+            "host" => host_label(position),
+            "cores" => machine.cores,
+            "CPU" => format!("{}{}", machine.cpu, if machine.virtualised { " (virtual)" } else { "" }),
+            "memory MiB" => group(machine.memory_mib as i64),
+            "kernel" => machine.kernel,
+            "disk" => machine.data_on,
+        });
         report.raw(&json!({"host": host_label(position), "machine": machine}));
     }
     report.table(table);
@@ -215,14 +185,7 @@ fn pauses(hosts: usize, levels: &[Level], report: &mut Report) {
             .for_each(|(total, pauses)| total.merge(pauses));
     }
     let title = format!("Pauses of {} ms or more, under load", PAUSE_MIN.as_millis());
-    let columns = [
-        "machine",
-        "observed s",
-        "pauses",
-        "% of the time",
-        "longest ms",
-    ];
-    let mut table = Table::new(title, &columns);
+    let mut table = Table::new(title, &[]);
     let names = iter::once(GENERATOR.to_owned()).chain((0..hosts).map(host_label));
     for (name, pauses) in names
         .zip(totals)
@@ -241,13 +204,13 @@ fn pauses(hosts: usize, levels: &[Level], report: &mut Report) {
             "paused_s": paused.as_secs_f64(),
             "longest_ns": longest_ns,
         }));
-        table.row(vec![
-            name,
-            number(pauses.observed.as_secs_f64()),
-            pauses.lengths.len().to_string(),
-            number(100.0 * paused.div_duration_f64(pauses.observed)),
-            longest_ns.map_or_else(|| DASH.into(), ms),
-        ]);
+        table.push(cells! {
+            "machine" => name,
+            "observed s" => pauses.observed.as_secs_f64(),
+            "pauses" => pauses.lengths.len(),
+            "% of the time" => 100.0 * paused.div_duration_f64(pauses.observed),
+            "longest ms" => longest_ns.map(ms),
+        });
     }
     report.table(table);
 }

@@ -15,7 +15,6 @@ use crate::{
     harness::{
         cluster::{
             Cluster, Product, READY_MAX,
-            operator::ANSWER_MAX,
             secured::{Credentials, PROCESS_NAME},
         },
         command::Progress,
@@ -23,11 +22,7 @@ use crate::{
             Host, in_parallel,
             protocol::{Request, Usage},
         },
-        report::{
-            Report,
-            row::{Percentiles, Row},
-            table::{ms, number},
-        },
+        report::{Report, row::Row},
     },
     measure::{
         commands::latency::{FLOOR_ROUNDS, condition},
@@ -35,7 +30,7 @@ use crate::{
         floor::{Floor, Load as FloorLoad},
         load::{Ledger, Op, Rung, ShardedFrames},
         pauses::{PauseProbe, queued_time},
-        runner::{Runner, ratios},
+        runner::Runner,
         slice::Slice,
         subject::{Protocol, Subject, generator},
     },
@@ -99,8 +94,7 @@ impl Run<'_> {
             }
         }
         self.progress.say("read every key back");
-        let leader = deployment.subject.aim_at_leader()?;
-        deployment.subject.verify(leader).map(drop)
+        deployment.subject.verify().map(drop)
     }
 
     fn measure_level(&mut self, deployment: &mut Deployment<'_>, in_flight: usize) -> Result<()> {
@@ -140,22 +134,13 @@ impl Run<'_> {
             }
         })?;
         let mut row = Row::new(label, servers, &rung, shape, &slices[0]);
-        self.report
-            .histogram(row.tag(), &Slice::total(&slices[0]).outcome.latency);
+        self.report.latencies(row.tag(), &slices[0]);
         if let Some(floors) = slices.get(1) {
-            row.floor_p50_ns = Some(Percentiles::of_slices(floors).p50_ns);
-            row.floor_ratio = ratios(&slices[0], floors, Slice::p50_ms).median();
-            self.report.histogram(
-                format!("floor-for-{}", row.tag()),
-                &Slice::total(floors).outcome.latency,
-            );
+            row.set_floor(&slices[0], floors);
+            let tag = format!("floor-for-{}", row.tag());
+            self.report.latencies(tag, floors);
         }
-        self.progress.line(format!(
-            "{title}: {}/s, p50 {} ms {}",
-            number(row.rate),
-            ms(row.latency.p50_ns),
-            row.remarks()
-        ));
+        self.progress.line(format!("{title}: {}", row.summary()));
         self.levels.push(Level {
             row,
             leader,
@@ -186,21 +171,12 @@ impl Deployment<'_> {
         let deadline = Instant::now() + READY_MAX;
         loop {
             let leader = self.subject.aim_at_leader()?;
-            match self.check_leads_all(leader) {
+            match self.subject.cluster().check_leads_all(leader, self.shards) {
                 Ok(()) => return Ok(leader),
                 Err(error) if Instant::now() > deadline => return Err(error),
                 Err(_) => thread::sleep(GATHER_INTERVAL),
             }
         }
-    }
-
-    fn check_leads_all(&mut self, position: usize) -> Result<()> {
-        let cluster = self.subject.cluster();
-        let metrics = cluster.metrics(position, ANSWER_MAX)?;
-        if metrics.get("curia.raft.shards_led") == Some(self.shards.into()) {
-            return Ok(());
-        }
-        Err(cluster.failure("no server leads all shards"))
     }
 
     /// Starts a floor whose leader is on the host of the cluster's, and returns it with the rounds of one slice.

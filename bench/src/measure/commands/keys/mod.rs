@@ -20,17 +20,17 @@ use crate::{
     Result,
     harness::{
         cluster::Product,
-        command::{Common, CuriaBinary, Progress},
+        command::{Common, CuriaBinary},
         report::{
-            Report,
             spread::Spread,
-            table::{Table, group, number, optional},
+            table::{cells, group, number, optional},
+            target::Target,
         },
     },
     measure::{
+        run::Run,
         runner::{Runner, median, ratios},
         slice::Slice,
-        subject::Place,
     },
 };
 
@@ -84,64 +84,49 @@ enum Scene {
     Depth,
 }
 
-#[derive(Clone, Copy)]
-enum Target {
-    AtLeast(f64),
-    AtMost(f64),
-}
-
-struct Run<'a> {
+struct Scenes<'a> {
+    run: Run<'a>,
     options: &'a Options,
     product: Product,
-    place: Place<'a>,
-    report: Report,
-    table: Table,
 }
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    let product = options.curia.product()?;
-    let site = options.common.site()?;
-    let columns = ["figure", "own", "base", "result", "target", "reached"];
-    let mut run = Run {
+    let mut scenes = Scenes {
+        product: options.curia.product()?,
+        run: Run::new(&options.common, "keys")?,
         options,
-        product,
-        place: site.place(),
-        report: options.common.report("keys", &site),
-        table: Table::new(
-            "Three servers, native, 256 in flight for each shard",
-            &columns,
-        ),
     };
-    run.report
-        .about("Servers and load generator share these cores; closed loop.");
-    let mut progress = Progress::new();
+    let about = "Servers and load generator share these cores; closed loop.";
+    scenes.run.report.about(about);
     for scene in Scene::value_variants() {
         if !options.only.is_empty() && !options.only.contains(scene) {
             continue;
         }
-        progress.say(format!("{scene:?}"));
+        scenes.run.progress.say(format!("{scene:?}"));
         match scene {
-            Scene::Sequences => run.sequences(),
-            Scene::Ttl => run.ttl(),
-            Scene::Expiry => run.expiry(),
-            Scene::Ranges => run.ranges(),
-            Scene::Depth => run.depth(),
+            Scene::Sequences => scenes.sequences(),
+            Scene::Ttl => scenes.ttl(),
+            Scene::Expiry => scenes.expiry(),
+            Scene::Ranges => scenes.ranges(),
+            Scene::Depth => scenes.depth(),
         }?;
     }
-    progress.clear();
-    run.report.table(run.table);
-    run.report.note(
+    scenes.run.note(
         "A ratio is the median of the rounds, with their least and greatest. CPU time is that of all servers; with one \
          shard it runs until they are idle. `scripts/track` has the cost of plain puts and gets.",
     );
-    options.common.finish(&run.report)
+    scenes.run.finish()
 }
 
-impl Run<'_> {
+impl Scenes<'_> {
     /// Starts the `n`-th of the clusters that run at once, with one shard.
     fn start(&self, n: usize) -> Result<Servers> {
-        Servers::start(&self.product, self.place.beside(n), Placement::new(1))
+        Servers::start(
+            &self.product,
+            self.run.site.place().beside(n),
+            Placement::new(1),
+        )
     }
 
     fn runner(&self) -> Runner {
@@ -218,7 +203,7 @@ impl Run<'_> {
             let name = format!("longest wait of a {verb} while they expire, thread's CPU ms");
             self.row(&name, [None; 2], &Spread::of(wait_ms), Target::AtMost(20.0));
         }
-        self.report.note(format!(
+        self.run.note(format!(
             "The last of {} keys with one deadline was gone {} s after it.",
             group(keys.into()),
             number(deadline.elapsed().as_secs_f64())
@@ -256,7 +241,7 @@ impl Run<'_> {
         let depth = "objects/=2".parse().expect("it is a depth");
         let depths = Depths::new(vec![depth]).expect("one depth overlaps no other");
         let placement = Placement::with_depths(SHARDS, depths);
-        let mut servers = Servers::start(&self.product, self.place, placement)?;
+        let mut servers = Servers::start(&self.product, self.run.site.place(), placement)?;
         let [own, base] = self.runner().run_array(|step| {
             let prefix = ["objects/", "objects-"][step.subject];
             let keys = Numbered::among(PUT_KEYS, prefix, self.options.value_bytes.into());
@@ -285,23 +270,19 @@ impl Run<'_> {
 
     fn row(&mut self, name: &str, [own, base]: [Option<f64>; 2], result: &Spread, target: Target) {
         let median = result.median();
-        let (target, is_reached) = match target {
-            Target::AtLeast(least) => (format!("≥ {least}"), median >= Some(least)),
-            Target::AtMost(most) => (format!("≤ {most}"), median.is_some_and(|own| own <= most)),
-        };
-        self.report.raw(&json!({
-            "figure": name, "own": own, "base": base, "result": result, "target": target, "reached": is_reached,
+        self.run.report.raw(&json!({
+            "figure": name, "own": own, "base": base, "result": result, "target": target.to_string(),
+            "reached": target.is_met(median),
         }));
-        self.table.row(vec![
-            name.into(),
-            optional(own),
-            optional(base),
-            match result.count() {
-                1 => optional(median),
-                _ => result.to_string(),
-            },
-            target,
-            if is_reached { "yes" } else { "no" }.into(),
-        ]);
+        let cells = cells! {
+            "figure" => name,
+            "own" => own,
+            "base" => base,
+            "result" => if result.count() == 1 { optional(median) } else { result.to_string() },
+            "target" => target.to_string(),
+            "reached" => target.verdict(median),
+        };
+        let title = "Three servers, native, 256 in flight for each shard";
+        self.run.row(title, cells);
     }
 }

@@ -9,9 +9,8 @@ use crate::{
     Result,
     harness::cluster::{Cluster, Product, curia::Flags, operator, wait_until},
     measure::{
-        commands::cores::shards::{check_leads_all, wait_until_gathered},
         counters::Meter,
-        load::{Consistency, Load, Mux, Outcome, Rung, Until, Unwatched},
+        load::{Load, Mux, Outcome, Until, Unwatched, rung},
         slice::Slice,
         subject::Place,
     },
@@ -45,7 +44,12 @@ impl Servers {
         let depths = placement.depths().iter();
         flags.extend(depths.map(|depth| format!("-shard-depth={depth}")));
         let mut cluster = place.start(product.clone(), &Flags(flags), SERVERS)?;
-        let leader = wait_until_gathered(&mut cluster, shards)?;
+        let leader = wait_until("one leader of all shards", || {
+            let leader = cluster.wait_ready()?;
+            cluster
+                .check_leads_all(leader, shards)
+                .map(|()| Some(leader))
+        })?;
         wait_until("at the newest feature level", || {
             let level = operator::feature_level(&cluster.nodes()[leader])?;
             Ok((level >= u64::from(curia_fsm::FEATURE_LEVEL)).then_some(()))
@@ -68,24 +72,18 @@ impl Servers {
 
     /// An error if a request has failed, or the leader has changed.
     pub fn check(&self, outcome: &Outcome) -> Result<()> {
-        if outcome.failed() > 0 {
-            let what = format!("requests failed: {:?}", outcome.errors);
-            return Err(self.cluster.failure(&what));
-        }
-        check_leads_all(&self.cluster, self.leader, self.placement.shards())
+        self.cluster.check_succeeded(outcome)?;
+        self.cluster
+            .check_leads_all(self.leader, self.placement.shards())
     }
 
     /// Sends so many requests as one slice. Its costs count until their keys have expired and the servers are idle.
     pub fn measure(&mut self, verb: Verb, mut keys: Numbered, requests: u32) -> Result<Slice> {
-        let rung = Rung {
-            op: verb.op(),
-            consistency: Consistency::Default,
-            in_flight: match verb {
-                Verb::PutPage | Verb::ExpirePage(_) => PAGES_IN_FLIGHT,
-                _ => IN_FLIGHT * usize::from(self.placement.shards()),
-            },
-            until: Until::Requests(requests.into()),
+        let in_flight = match verb {
+            Verb::PutPage | Verb::ExpirePage(_) => PAGES_IN_FLIGHT,
+            _ => IN_FLIGHT * usize::from(self.placement.shards()),
         };
+        let rung = rung(verb.op(), in_flight, Until::Requests(requests.into()));
         self.wait_idle()?;
         let mut load = self.connect(verb, rung.in_flight)?;
         let meter = Meter::of(self.cluster.pids()).with_threads(|at| at.to_string());

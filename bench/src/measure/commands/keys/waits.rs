@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Result,
     harness::process,
-    measure::load::{Consistency, Flow, Load, Rung, Until, Watch},
+    measure::load::{Flow, Load, Until, Watch, rung},
 };
 
 /// Requests of each kind in a second. The time between two of them counts as a wait too.
@@ -68,15 +68,11 @@ pub fn longest_ms(
                 last_ns: None,
                 longest_ns: None,
             };
-            let rung = Rung {
-                op: verb.op(),
-                consistency: Consistency::Default,
-                in_flight: 1,
-                until: Until::OpenLoop {
-                    per_second: PER_SECOND,
-                    time: EXPIRY_MAX,
-                },
+            let until = Until::OpenLoop {
+                per_second: PER_SECOND,
+                time: EXPIRY_MAX,
             };
+            let rung = rung(verb.op(), 1, until);
             Ok(scope.spawn(move || {
                 let outcome = load.run(&rung, &mut key(), &mut probe);
                 outcome.map(|outcome| (outcome, probe.longest_ns))

@@ -13,20 +13,18 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
-use serde::Serialize;
+use serde_json::json;
 
 use crate::{
     Error, Result,
     harness::{
         cluster::{Cluster, Product, READY_MAX, operator},
-        command::{Common, CuriaBinary, Site},
-        report::{
-            table::{Table, optional},
-            target::Target,
-        },
+        command::{Common, CuriaBinary},
+        report::{table::cells, target::Target},
     },
     measure::{
         load::{Ledger, Shape},
+        run::Run,
         subject::{Protocol, Subject},
     },
 };
@@ -67,54 +65,16 @@ pub struct Options {
     value_bytes: usize,
 }
 
-/// One row of the report.
-#[derive(Debug, Serialize)]
-struct Figure {
-    scenario: String,
-    /// What was measured, with its unit.
-    name: String,
-    /// `None` if the awaited event did not occur.
-    value: Option<f64>,
-    target: Target,
-}
-
-impl Figure {
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.scenario.clone(),
-            self.name.clone(),
-            optional(self.value),
-            self.target.to_string(),
-            self.target.verdict(self.value).into(),
-        ]
-    }
-}
-
 /// The settings and the results of a run.
-struct Run<'a> {
+struct Membership<'a> {
+    run: Run<'a>,
     options: &'a Options,
     product: Product,
-    site: &'a Site,
     /// The name of the current scenario.
     scenario: String,
-    figures: Vec<Figure>,
-    notes: Vec<String>,
 }
 
-impl Run<'_> {
-    /// A cluster whose servers have not been started.
-    fn cluster(&self) -> Result<Cluster> {
-        let place = self.site.place();
-        let product = self.product.clone();
-        Cluster::new(
-            product,
-            SERVERS,
-            place.network,
-            place.data_dir,
-            place.keep_data,
-        )
-    }
-
+impl Membership<'_> {
     /// Starts the servers, and waits for a leader.
     fn start(&self, mut cluster: Cluster, keys: usize) -> Result<Subject> {
         let ledger = Ledger::new(Shape {
@@ -123,24 +83,31 @@ impl Run<'_> {
             keys,
         })?;
         (0..SERVERS).try_for_each(|position| cluster.start_server(position))?;
-        Subject::of(cluster, Protocol::Native, ledger, &self.site.place())
+        Subject::of(cluster, Protocol::Native, ledger, &self.run.site.place())
     }
 
-    fn record(&mut self, name: impl Into<String>, value: impl Into<Option<f64>>, target: Target) {
-        self.figures.push(Figure {
-            scenario: self.scenario.clone(),
-            name: name.into(),
-            value: value.into(),
-            target,
-        });
+    /// Adds a row. `name` says what was measured, with its unit.
+    fn record(&mut self, name: &str, value: f64, target: Target) {
+        let cells = cells! {
+            "scenario" => self.scenario,
+            "figure" => name,
+            "measured" => value,
+            "target" => target.to_string(),
+            "met" => target.verdict(Some(value)),
+        };
+        self.run
+            .row("Changes of leader and membership under load", cells);
+        let raw =
+            json!({"scenario": self.scenario, "name": name, "value": value, "target": target});
+        self.run.report.raw(&raw);
     }
 
     /// Records the number of failed requests, and notes their reasons.
     fn record_failures(&mut self, name: &str, failures: &timeline::Failures, target: Target) {
         self.record(name, failures.values().sum::<u64>() as f64, target);
         if !failures.is_empty() {
-            self.notes
-                .push(format!("{}, {name}: {failures:?}", self.scenario));
+            self.run
+                .note(format!("{}, {name}: {failures:?}", self.scenario));
         }
     }
 }
@@ -155,35 +122,19 @@ pub fn run(options: &Options) -> Result<()> {
         )));
     }
     let product = options.curia.product()?;
-    let site = options.common.site()?;
-    let mut report = options.common.report("membership", &site);
-    report.about("Three servers and their clients share these cores.");
-    let mut run = Run {
+    let mut run = Run::new(&options.common, "membership")?;
+    run.report
+        .about("Three servers and their clients share these cores.");
+    let mut membership = Membership {
+        run,
         options,
         product,
-        site: &site,
         scenario: String::new(),
-        figures: Vec::new(),
-        notes: Vec::new(),
     };
     let result = match options.only {
-        Scenario::Upgrade => upgrade::measure(&mut run, before),
+        Scenario::Upgrade => upgrade::measure(&mut membership, before),
     };
-    let mut table = Table::new(
-        "Changes of leader and membership under load",
-        &["scenario", "figure", "measured", "target", "met"],
-    );
-    for figure in &run.figures {
-        table.row(figure.cells());
-        report.raw(figure);
-    }
-    report.table(table);
-    for note in run.notes {
-        report.note(note);
-    }
-    // The figures of the scenarios before a failure are printed, but not written as a report.
-    result?;
-    options.common.finish(&report)
+    membership.run.finish_after(result)
 }
 
 /// Waits until all servers are healthy voters, and returns the leader's position.
@@ -197,10 +148,4 @@ fn settle(cluster: &mut Cluster) -> Result<usize> {
         sleep(POLL_EVERY);
     }
     cluster.wait_ready()
-}
-
-/// Reads every acknowledged write back, and returns the number of keys.
-fn verify(subject: &mut Subject) -> Result<u64> {
-    let leader = subject.aim_at_leader()?;
-    subject.verify(leader)
 }

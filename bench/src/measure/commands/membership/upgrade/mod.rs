@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{KEYS, POLL_EVERY, Run, SERVERS, Target, settle, verify, writers::under_load};
+use super::{KEYS, Membership, POLL_EVERY, SERVERS, Target, settle, writers::under_load};
 use crate::{
     Error, Result,
     harness::cluster::{Cluster, Product, READY_MAX, operator},
@@ -24,23 +24,25 @@ const BETWEEN_RESTARTS: Duration = Duration::from_secs(2);
 /// How long the feature level is awaited once nothing holds it.
 const RAISE_MAX: Duration = Duration::from_secs(20);
 
-pub fn measure(run: &mut Run<'_>, before: &Path) -> Result<()> {
+pub fn measure(membership: &mut Membership<'_>, before: &Path) -> Result<()> {
     let old = Product::Curia(before.into());
     let version = old.version();
-    run.notes.push(format!("The upgrade began with {version}."));
+    membership
+        .run
+        .note(format!("The upgrade began with {version}."));
     [1, 4]
         .into_iter()
-        .try_for_each(|shards| round_trip::measure(run, &old, shards))
+        .try_for_each(|shards| round_trip::measure(membership, &old, shards))
 }
 
 /// Runs `action` under load. Then the cluster must be at `level`, and every server must have every acknowledged write.
 fn phase(
-    run: &mut Run<'_>,
+    membership: &mut Membership<'_>,
     subject: &mut Subject,
     level: u64,
     action: impl FnOnce(&mut Cluster) -> Result<()>,
 ) -> Result<()> {
-    let (interval, timeline) = under_load(subject, run.options.clients, |cluster| {
+    let (interval, timeline) = under_load(subject, membership.options.clients, |cluster| {
         let start = Instant::now();
         action(cluster)?;
         sleep(BETWEEN_RESTARTS);
@@ -51,30 +53,27 @@ fn phase(
     if found != level {
         return Err(Error::Violation(format!(
             "{}: the feature level is {found}, not {level}",
-            run.scenario
+            membership.scenario
         )));
     }
-    let keys = verify(subject)?;
-    for position in 0..SERVERS {
-        subject.verify_own_copy(position)?;
-    }
-    run.record("feature level", found as f64, Target::AtLeast(level as f64));
-    run.record(
+    let keys = subject.verify_everywhere()?;
+    membership.record("feature level", found as f64, Target::AtLeast(level as f64));
+    membership.record(
         "acknowledged writes",
         timeline.acknowledged.len() as f64,
         Target::None,
     );
-    run.record(
+    membership.record(
         "keys verified on every server",
         keys as f64,
         Target::AtLeast(1.0),
     );
-    run.record(
+    membership.record(
         "longest gap, ms",
         timeline.longest_gap(&interval).as_secs_f64() * 1e3,
         Target::None,
     );
-    run.record_failures("failed requests", &timeline.failures, Target::None);
+    membership.record_failures("failed requests", &timeline.failures, Target::None);
     Ok(())
 }
 

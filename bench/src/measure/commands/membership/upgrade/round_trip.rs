@@ -9,7 +9,7 @@ use curia_harness::acl::{self, ROOT};
 use curia_membership::hold;
 use serde_json::json;
 
-use super::{KEYS, Run, SERVERS, holder::Holder, phase, roll, settle, verify, wait_for_raise};
+use super::{KEYS, Membership, SERVERS, holder::Holder, phase, roll, settle, wait_for_raise};
 use crate::{
     Context, Error, Result,
     harness::{
@@ -21,16 +21,15 @@ use crate::{
 
 const CLIENT_AGENTS: usize = 2;
 
-pub fn measure(run: &mut Run<'_>, old: &Product, shards: u16) -> Result<()> {
-    let (new, place) = (run.product.clone(), run.site.place());
+pub fn measure(membership: &mut Membership<'_>, old: &Product, shards: u16) -> Result<()> {
+    let (new, place) = (membership.product.clone(), membership.run.site.place());
     let home = Scratch::create(place.data_dir, "upgrade", place.keep_data)?;
     let config = home.path().join("server.json");
     write_config(&config, None, false)?;
-    let mut cluster = run.cluster()?;
-    cluster.set_product(old.clone());
+    let mut cluster = place.cluster(old.clone(), SERVERS)?;
     cluster.add_argument(&format!("-shards={shards}"));
     cluster.add_argument(&format!("-config-file={}", config.display()));
-    let mut subject = run.start(cluster, KEYS)?;
+    let mut subject = membership.start(cluster, KEYS)?;
     subject.ledger().place_on_shards(shards);
     settle(subject.cluster())?;
     let nodes = subject.cluster().nodes().to_vec();
@@ -39,18 +38,18 @@ pub fn measure(run: &mut Run<'_>, old: &Product, shards: u16) -> Result<()> {
     let held = operator::feature_level(&nodes[0])?;
     let name = |step| format!("upgrade, shards={shards}: {step}");
 
-    run.scenario = name("held");
-    phase(run, &mut subject, held, |cluster| {
+    membership.scenario = name("held");
+    phase(membership, &mut subject, held, |cluster| {
         write_config(&config, Some(held), false)?;
         reload(cluster);
         upgrade(cluster, &mut holders, &new, &config, held)
     })?;
     // Without load, because a restore discards the writes since its archive.
     restore(&nodes[0])?;
-    verify(&mut subject)?;
+    subject.verify()?;
 
-    run.scenario = name("back");
-    phase(run, &mut subject, held, |cluster| {
+    membership.scenario = name("back");
+    phase(membership, &mut subject, held, |cluster| {
         nodes
             .iter()
             .try_for_each(|it| wait_for_snapshots(it, shards))?;
@@ -59,13 +58,18 @@ pub fn measure(run: &mut Run<'_>, old: &Product, shards: u16) -> Result<()> {
         roll(cluster, old, || holders.iter().try_for_each(Holder::check))
     })?;
 
-    run.scenario = name("completed");
-    phase(run, &mut subject, operator::FEATURE_LEVEL, |cluster| {
-        upgrade(cluster, &mut holders, &new, &config, held)?;
-        write_config(&config, None, true)?;
-        reload(cluster);
-        wait_for_raise(cluster)
-    })?;
+    membership.scenario = name("completed");
+    phase(
+        membership,
+        &mut subject,
+        operator::FEATURE_LEVEL,
+        |cluster| {
+            upgrade(cluster, &mut holders, &new, &config, held)?;
+            write_config(&config, None, true)?;
+            reload(cluster);
+            wait_for_raise(cluster)
+        },
+    )?;
     holders.iter().try_for_each(Holder::check)
 }
 
