@@ -7,7 +7,7 @@
 
 use wire::{Index, Term};
 
-use super::{ENTRY_READS_IN_FLIGHT_MAX, Shard, operations::OPERATIONS_QUEUED_MAX};
+use super::{Shard, old_entries::ENTRY_READS_IN_FLIGHT_MAX, operations::OPERATIONS_QUEUED_MAX};
 
 /// A recount visits less than twice this many items per turn, on average.
 const RECOUNT_ITEMS_PER_TURN: usize = 8;
