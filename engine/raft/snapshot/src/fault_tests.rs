@@ -18,7 +18,7 @@ use curia_io::{
     publish,
 };
 use curia_wal::fault_tests::{
-    Rig, Rng, Tally, Violation, checkpoint, ensure, hard_state, nth_fault::FAULTS, small,
+    Breach, Rig, Rng, Tally, Violation, checkpoint, ensure, hard_state, nth_fault::FAULTS, small,
     workload::Fact,
 };
 use wire::{ClusterId, Command, Index, KvCommand, KvVerb, ShardId, Term};
@@ -46,10 +46,10 @@ fn command(key: &[u8], value: &[u8], verb: KvVerb) -> Bytes {
     Command::Kv(kv).encode()
 }
 
-fn apply(fsm: &mut Fsm, index: u64, bytes: Bytes) -> Result<(), String> {
+fn apply(fsm: &mut Fsm, index: u64, bytes: Bytes) -> Result<(), Breach> {
     let run = [(Index(index), Term(TERM), bytes)];
     fsm.apply_run(&run, &mut Vec::new())
-        .map_err(|error| format!("entry {index}: {error:?}"))
+        .map_err(|error| format!("entry {index}: {error:?}").into())
 }
 
 fn load(bytes: &[u8]) -> Result<(Fsm, SnapshotMeta), SnapshotError> {
@@ -119,21 +119,18 @@ impl SnapshotTarget {
             let at = (bit / 8) as usize;
             bytes[at] ^= 1 << (bit % 8);
             let judged = self.verify(&bytes, at as u64, &mut tally);
-            judged.map_err(|what| Violation {
-                at: format!("bit {bit} of the snapshot"),
-                what,
-            })?;
+            judged.map_err(|what| what.at(format!("bit {bit} of the snapshot")))?;
             bytes[at] ^= 1 << (bit % 8);
             each();
         }
         Ok(tally)
     }
 
-    fn verify(&self, bytes: &[u8], at: u64, tally: &mut Tally) -> Result<(), String> {
+    fn verify(&self, bytes: &[u8], at: u64, tally: &mut Tally) -> Result<(), Breach> {
         tally.add("flips", 1);
         let part = *self.parts.iter().rfind(|part| **part <= at).expect("0");
         let error = match load(bytes) {
-            Ok(_) => return Err("it went unnoticed".to_owned()),
+            Ok(_) => return Err(Breach("it went unnoticed".to_owned())),
             Err(error) => error,
         };
         let named = match &error {
@@ -145,7 +142,7 @@ impl SnapshotTarget {
                 tally.add("length", 1);
                 return Ok(());
             }
-            _ => return Err(format!("it was taken for something else: {error}")),
+            _ => return Err(format!("it was taken for something else: {error}").into()),
         };
         ensure!(named == part, "it is in the part at {part}, and: {error}");
         tally.add("located", 1);
@@ -173,10 +170,7 @@ struct Server {
 /// # Errors
 /// The first violation.
 pub fn every_crash_of(seed: u64) -> Result<Tally, Violation> {
-    let violation = |what| Violation {
-        at: format!("snapshot seed {seed}"),
-        what,
-    };
+    let violation = |what: Breach| what.at(format!("snapshot seed {seed}"));
     let mut tally = Tally::default();
     let mut server = Server {
         rng: Rng(seed),
@@ -196,7 +190,7 @@ pub fn every_crash_of(seed: u64) -> Result<Tally, Violation> {
 }
 
 impl Server {
-    fn live(&mut self, tally: &mut Tally) -> Result<(), String> {
+    fn live(&mut self, tally: &mut Tally) -> Result<(), Breach> {
         for _ in 0..1 + self.rng.below(6) {
             self.write()?;
         }
@@ -220,7 +214,7 @@ impl Server {
     }
 
     /// An acknowledged write.
-    fn write(&mut self) -> Result<(), String> {
+    fn write(&mut self) -> Result<(), Breach> {
         let index = self.fsm.applied().0.0 + 1;
         let bytes = self.random_command();
         self.rig.append(SHARD, index, TERM, &bytes);
@@ -286,7 +280,7 @@ impl Server {
     }
 
     /// Installs a snapshot from a server that is ahead.
-    fn install(&mut self) -> Result<(), String> {
+    fn install(&mut self) -> Result<(), Breach> {
         let mut own = writer(&self.fsm);
         let pieces: Vec<Bytes> = std::iter::from_fn(|| own.next_chunk(usize::MAX)).collect();
         let (mut leader, _) = load(&pieces.concat()).map_err(|error| error.to_string())?;
@@ -309,7 +303,7 @@ impl Server {
         Ok(())
     }
 
-    fn crash_everywhere(mut self, tally: &mut Tally) -> Result<(), String> {
+    fn crash_everywhere(mut self, tally: &mut Tally) -> Result<(), Breach> {
         let moments = self.rig.disk.take_moments();
         tally.add("boundaries", moments.len() as u64);
         let facts = std::mem::take(&mut self.facts);
@@ -331,7 +325,7 @@ impl Server {
         survival: Survival,
         fact: Fact,
         tally: &mut Tally,
-    ) -> Result<(), String> {
+    ) -> Result<(), Breach> {
         let image = moment.clone();
         let rng = &mut self.rng;
         image.crash_as(survival, &mut || rng.next());
@@ -347,7 +341,7 @@ impl Server {
     }
 
     /// Recovers from `disk` and checks the state against `fact`.
-    fn verify(&self, disk: MemDisk, fact: Fact, tally: &mut Tally) -> Result<MemDisk, String> {
+    fn verify(&self, disk: MemDisk, fact: Fact, tally: &mut Tally) -> Result<MemDisk, Breach> {
         tally.add("images", 1);
         let files = disk.list().map_err(|error| error.to_string())?;
         let mut snapshots = BTreeMap::new();
@@ -410,15 +404,13 @@ pub fn fail_each(nth: u64) -> Result<(bool, Tally), Violation> {
     let mut struck = false;
     for fault in FAULTS {
         let lived = fail_one(nth, fault, &mut tally);
-        struck |= lived.map_err(|what| Violation {
-            at: format!("operation {nth} of a snapshot, {fault:?}"),
-            what,
-        })?;
+        struck |=
+            lived.map_err(|what| what.at(format!("operation {nth} of a snapshot, {fault:?}")))?;
     }
     Ok((struck, tally))
 }
 
-fn fail_one(nth: u64, fault: Fault, tally: &mut Tally) -> Result<bool, String> {
+fn fail_one(nth: u64, fault: Fault, tally: &mut Tally) -> Result<bool, Breach> {
     let (disk, mut fsm, mut rng) = (MemDisk::new(), Fsm::new(), Rng(nth));
     tally.add("runs", 1);
     write_keys(&mut fsm)?;
@@ -453,7 +445,7 @@ fn fail_one(nth: u64, fault: Fault, tally: &mut Tally) -> Result<bool, String> {
     Ok(disk.struck())
 }
 
-fn write_keys(fsm: &mut Fsm) -> Result<(), String> {
+fn write_keys(fsm: &mut Fsm) -> Result<(), Breach> {
     for _ in 0..8 {
         let index = fsm.applied().0.0 + 1;
         let (key, value) = (format!("k/{index}"), [index as u8; 300]);
@@ -485,7 +477,7 @@ fn look(
     digest: u64,
     rng: &mut Rng,
     tally: &mut Tally,
-) -> Result<(), String> {
+) -> Result<(), Breach> {
     for end in [None].into_iter().chain(Survival::ALL.map(Some)) {
         let disk = disk.clone();
         disk.fail_never();

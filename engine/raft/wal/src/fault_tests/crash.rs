@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use curia_io::mem::{MemDisk, Survival};
 
 use super::{
-    Rig, Rng, Tally, Violation, ensure,
+    Breach, Rig, Rng, Tally, Violation, ensure,
     workload::{Commit, Fact, Models, Recorder, Workload, equals},
 };
 use crate::{LogConfig, Verdict};
@@ -69,10 +69,7 @@ pub(crate) fn every_crash(
         tally: Tally::default(),
     };
     let explored = explorer.explore(&mut workload, DEPTH);
-    explored.map_err(|what| Violation {
-        at: format!("seed {seed}"),
-        what,
-    })?;
+    explored.map_err(|what| what.at(format!("seed {seed}")))?;
     Ok(explorer.tally)
 }
 
@@ -108,7 +105,7 @@ struct Opened {
 
 impl Explorer {
     /// Crashes the recorded workload at each of its moments, in every way.
-    fn explore(&mut self, workload: &mut Workload, depth: u32) -> Result<(), String> {
+    fn explore(&mut self, workload: &mut Workload, depth: u32) -> Result<(), Breach> {
         let moments = workload.rig.disk.take_moments();
         let facts = std::mem::take(&mut workload.facts);
         let stats = workload.rig.log.stats();
@@ -139,7 +136,7 @@ impl Explorer {
         end: End,
         past: &mut Past,
         depth: u32,
-    ) -> Result<(), String> {
+    ) -> Result<(), Breach> {
         let image = self.image(disk, end);
         let opened = self.open(image, fact, past)?;
         if depth < DEPTH {
@@ -182,7 +179,7 @@ impl Explorer {
     }
 
     /// Recovers, as a server without peers, and compares.
-    fn open(&mut self, image: MemDisk, fact: Fact, past: &mut Past) -> Result<Opened, String> {
+    fn open(&mut self, image: MemDisk, fact: Fact, past: &mut Past) -> Result<Opened, Breach> {
         self.tally.add("images", 1);
         image.record();
         let (rig, recovered) = Rig::reopen(image, past.config.clone(), true)
@@ -202,7 +199,7 @@ impl Explorer {
         match recovered.report.end.as_ref().map(|end| end.verdict) {
             Some(Verdict::Torn) => self.tally.add("torn", 1),
             Some(Verdict::End) => self.tally.add("ended", 1),
-            other => return Err(format!("the end is {other:?}")),
+            other => return Err(format!("the end is {other:?}").into()),
         }
         let recorder = &past.recorder;
         let models = past

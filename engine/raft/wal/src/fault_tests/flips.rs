@@ -12,7 +12,7 @@ use curia_io::{LogOp, SegmentNo, mem::MemDisk};
 use wire::ShardId;
 
 use super::{
-    Rig, Tally, Violation, checkpoint, data, ensure, hard_state,
+    Breach, Rig, Tally, Violation, checkpoint, data, ensure, hard_state,
     repair::{offers_the_truth, repair_from_models},
     small,
     workload::{Commit, Models, equals},
@@ -151,16 +151,13 @@ impl Target {
         let mut tally = Tally::default();
         for bit in bits {
             let flipped = self.flip(bit, bit.is_multiple_of(mend_every), &mut tally);
-            flipped.map_err(|what| Violation {
-                at: format!("bit {bit}"),
-                what,
-            })?;
+            flipped.map_err(|what| what.at(format!("bit {bit}")))?;
             each();
         }
         Ok(tally)
     }
 
-    fn flip(&self, bit: u64, repaired: bool, tally: &mut Tally) -> Result<(), String> {
+    fn flip(&self, bit: u64, repaired: bool, tally: &mut Tally) -> Result<(), Breach> {
         let segment_bits = self.config.segment_bytes * 8;
         let (segment, bit) = (SegmentNo(1 + bit / segment_bits), bit % segment_bits);
         let disk = self.disk.clone();
@@ -179,7 +176,9 @@ impl Target {
                 );
                 tally.add("refused alone", 1);
             }
-            Err(error) => return Err(format!("refused alone, and not by its place: {error}")),
+            Err(error) => {
+                return Err(format!("refused alone, and not by its place: {error}").into());
+            }
             Ok((rig, recovered)) => {
                 equals(&self.models, &rig, &recovered, Commit::Exact)?;
                 self.located(place.as_ref(), &recovered.report.corrupt)?;
@@ -198,7 +197,7 @@ impl Target {
     }
 
     /// Exactly the batch that was hit is reported.
-    fn located(&self, place: Option<&(String, u64)>, corrupt: &[CorruptAt]) -> Result<(), String> {
+    fn located(&self, place: Option<&(String, u64)>, corrupt: &[CorruptAt]) -> Result<(), Breach> {
         let reported: Vec<_> = corrupt
             .iter()
             .map(|at| (at.file.clone(), at.offset))
@@ -221,7 +220,7 @@ impl Target {
         &self,
         disk: MemDisk,
         place: Option<&(String, u64)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Breach> {
         let (mut rig, recovered) = Rig::reopen(disk, self.config.clone(), false)
             .map_err(|error| format!("refused with peers: {error}"))?;
         self.located(place, &recovered.report.corrupt)?;
@@ -230,7 +229,7 @@ impl Target {
         let (rig, recovered) = Rig::reopen(rig.disk, self.config.clone(), true)
             .map_err(|error| format!("refused after it was repaired: {error}"))?;
         equals(&self.models, &rig, &recovered, Commit::Exact)
-            .map_err(|what| format!("repaired: {what}"))
+            .map_err(|what| format!("repaired: {what}").into())
     }
 
     /// The same log with a flipped bit that the checker does not know of, which it must detect.

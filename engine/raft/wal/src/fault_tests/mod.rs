@@ -21,7 +21,7 @@ pub mod nth_fault;
 pub mod repair;
 pub mod workload;
 
-use std::{fmt, ops::AddAssign};
+use std::ops::AddAssign;
 
 use bytes::Bytes;
 pub use curia_fault::Rng;
@@ -47,8 +47,28 @@ pub fn small() -> LogConfig {
     }
 }
 
+/// How a promise was broken.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Breach(pub String);
+
+impl Breach {
+    /// The violation at this seed, bit or operation.
+    pub fn at(self, at: impl Into<String>) -> Violation {
+        let (at, what) = (at.into(), self.0);
+        Violation { at, what }
+    }
+}
+
+impl From<String> for Breach {
+    fn from(what: String) -> Self {
+        Self(what)
+    }
+}
+
 /// A promise was broken.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{at}: {what}")]
 pub struct Violation {
     /// The seed, bit or operation that shows it again.
     pub at: String,
@@ -56,20 +76,12 @@ pub struct Violation {
     pub what: String,
 }
 
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.at, self.what)
-    }
-}
-
-impl std::error::Error for Violation {}
-
 /// Says what is wrong unless `condition` holds.
 #[macro_export]
 macro_rules! ensure {
     ($condition:expr, $($text:tt)+) => {
         if !$condition {
-            return Err(format!($($text)+));
+            return Err($crate::fault_tests::Breach(format!($($text)+)));
         }
     };
 }

@@ -13,7 +13,7 @@ use curia_io::{
 use wire::ShardId;
 
 use super::{
-    IDENTITY, Rig, Rng, Tally, Violation, checkpoint, data, ensure, hard_state, small,
+    Breach, IDENTITY, Rig, Rng, Tally, Violation, checkpoint, data, ensure, hard_state, small,
     workload::{Commit, Fact, Models, ShardModel, equals},
 };
 use crate::{Log, LogError, Space};
@@ -50,11 +50,11 @@ impl Script {
     pub fn operations(&self) -> Result<u64, Violation> {
         let rig = Rig::new(small());
         let before = rig.disk.operations();
-        let run = self.run(rig).map_err(|what| at("no fault", what))?;
+        let run = self.run(rig).map_err(|what| what.at("no fault"))?;
         Ok(run.rig.disk.operations() - before)
     }
 
-    fn run(&self, mut rig: Rig) -> Result<Run, String> {
+    fn run(&self, mut rig: Rig) -> Result<Run, Breach> {
         let mut models = Models::new();
         let mut as_of = vec![(0, models.clone())];
         for turn in 0..self.turns {
@@ -101,12 +101,12 @@ impl Script {
         let mut tally = Tally::default();
         for fault in FAULTS {
             let written = self.fail_one(nth, fault, &mut tally);
-            written.map_err(|what| at(format!("operation {nth} of writing, {fault:?}"), what))?;
+            written.map_err(|what| what.at(format!("operation {nth} of writing, {fault:?}")))?;
         }
         Ok(tally)
     }
 
-    fn fail_one(&self, nth: u64, fault: Fault, tally: &mut Tally) -> Result<(), String> {
+    fn fail_one(&self, nth: u64, fault: Fault, tally: &mut Tally) -> Result<(), Breach> {
         let rig = Rig::new(small());
         rig.disk.fail_at(nth, fault);
         let run = self.run(rig)?;
@@ -132,7 +132,7 @@ impl Script {
     /// When it does not run through.
     pub fn leave(&self) -> Result<Left, Violation> {
         let run = self.run(Rig::new(small()));
-        let mut run = run.map_err(|what| at("no fault", what))?;
+        let mut run = run.map_err(|what| what.at("no fault"))?;
         let mut models = run.as_of.last().expect("the end is kept").1.clone();
         act(&mut run.rig, &mut models, self.turns);
         for op in run.rig.ops() {
@@ -165,12 +165,12 @@ impl Left {
         for fault in FAULTS {
             let recovered = self.fail_one(nth, fault, &mut tally);
             struck |= recovered
-                .map_err(|what| at(format!("operation {nth} of recovery, {fault:?}"), what))?;
+                .map_err(|what| what.at(format!("operation {nth} of recovery, {fault:?}")))?;
         }
         Ok((struck, tally))
     }
 
-    fn fail_one(&self, nth: u64, fault: Fault, tally: &mut Tally) -> Result<bool, String> {
+    fn fail_one(&self, nth: u64, fault: Fault, tally: &mut Tally) -> Result<bool, Breach> {
         let disk = self.run.rig.disk.clone();
         disk.fail_at(nth, fault);
         tally.add("runs", 1);
@@ -193,9 +193,7 @@ impl Left {
                 ensure!(named, "the error does not say where: {text}");
             }
             Err(error) => {
-                return Err(format!(
-                    "an I/O error was taken for something else: {error}"
-                ));
+                return Err(format!("an I/O error was taken for something else: {error}").into());
             }
         }
         let mut rng = Rng(nth);
@@ -215,7 +213,7 @@ impl Left {
 
 impl Run {
     /// The server starts again, without peers.
-    fn verify(&self, disk: MemDisk) -> Result<(), String> {
+    fn verify(&self, disk: MemDisk) -> Result<(), Breach> {
         let (rig, recovered) = Rig::reopen(disk, small(), true)
             .map_err(|error| format!("it does not open again: {error}"))?;
         let last = recovered.report.last_lsn.0;
@@ -239,7 +237,7 @@ impl Run {
 }
 
 /// Data that a recovery has accepted must survive a power cut.
-fn believed_stays(disk: &MemDisk, last: u64) -> Result<(), String> {
+fn believed_stays(disk: &MemDisk, last: u64) -> Result<(), Breach> {
     let disk = disk.clone();
     disk.crash_as(Survival::Nothing, &mut || 0);
     let (_, recovered) = Rig::reopen(disk, small(), true)
@@ -250,11 +248,6 @@ fn believed_stays(disk: &MemDisk, last: u64) -> Result<(), String> {
         "recovery believed {last} batches, and after a power cut {still} are there"
     );
     Ok(())
-}
-
-fn at(at: impl Into<String>, what: String) -> Violation {
-    let at = at.into();
-    Violation { at, what }
 }
 
 fn act(rig: &mut Rig, models: &mut Models, turn: u64) {
@@ -313,7 +306,7 @@ fn drive(rig: &mut Rig) {
 }
 
 /// After a lack of space, the log retries by itself at its deadline.
-fn wait_for_space(rig: &mut Rig) -> Result<(), String> {
+fn wait_for_space(rig: &mut Rig) -> Result<(), Breach> {
     for _ in 0..3 {
         if rig.log.failure().is_some() || rig.log.space() == Space::Ok {
             return Ok(());
@@ -325,6 +318,6 @@ fn wait_for_space(rig: &mut Rig) -> Result<(), String> {
     }
     match rig.log.space() {
         Space::Ok => Ok(()),
-        Space::Full { why } => Err(format!("it stays full after one failure: {why}")),
+        Space::Full { why } => Err(format!("it stays full after one failure: {why}").into()),
     }
 }

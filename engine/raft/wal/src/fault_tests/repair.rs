@@ -13,7 +13,7 @@ use curia_io::{
 use wire::{Index, ShardId, Term};
 
 use super::{
-    Rig, Rng, Tally, Violation, checkpoint, ensure,
+    Breach, Rig, Rng, Tally, Violation, checkpoint, ensure,
     workload::{Commit, Models, ShardModel, Workload, equals, is_same},
 };
 use crate::{Entry, Gap, LogConfig, Recovered};
@@ -22,7 +22,7 @@ use crate::{Entry, Gap, LogConfig, Recovered};
 ///
 /// # Errors
 /// What it believes and should not.
-pub fn offers_the_truth(models: &Models, rig: &Rig, recovered: &Recovered) -> Result<(), String> {
+pub fn offers_the_truth(models: &Models, rig: &Rig, recovered: &Recovered) -> Result<(), Breach> {
     for (shard, truth) in models {
         let Some(found) = recovered.shards.get(shard) else {
             let nothing = truth.entries.is_empty() && truth.snapshot.0 == 0;
@@ -182,7 +182,7 @@ impl Given {
         given
     }
 
-    fn holds(&self, recovered: &Recovered) -> Result<(), String> {
+    fn holds(&self, recovered: &Recovered) -> Result<(), Breach> {
         for shard in &self.settled {
             let doubt = recovered.shards.get(shard).map(|s| s.hard_state_in_doubt);
             ensure!(doubt == Some(false), "shard {shard} is in doubt again");
@@ -208,10 +208,7 @@ impl Given {
 /// # Errors
 /// The first broken promise.
 pub fn every_crash_during_repair(seed: u64) -> Result<Tally, Violation> {
-    let violation = |what| Violation {
-        at: format!("repair seed {seed}"),
-        what,
-    };
+    let violation = |what: Breach| what.at(format!("repair seed {seed}"));
     let mut workload = Workload::new(seed);
     for _ in 0..60 {
         workload.act();
@@ -261,10 +258,10 @@ fn repair_and_crash(
     models: &Models,
     rng: &mut Rng,
     tally: &mut Tally,
-) -> Result<(), String> {
+) -> Result<(), Breach> {
     let open = |disk: MemDisk| {
         Rig::reopen(disk, config.clone(), false)
-            .map_err(|error| format!("it does not open with peers: {error}"))
+            .map_err(|error| format!("it does not open with peers: {error}").into())
     };
     let (mut rig, recovered) = open(disk.clone())?;
     offers_the_truth(models, &rig, &recovered)?;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use curia_io::{BLOCK_BYTES, LogDone, LogOp, mem::Begun, sector::Stamp};
 use wire::{Index, Lsn, ShardId};
 
-use super::{IDENTITY, Rig, Rng, checkpoint, data, ensure, hard_state};
+use super::{Breach, IDENTITY, Rig, Rng, checkpoint, data, ensure, hard_state};
 use crate::{
     HardState, LogConfig, Recovered,
     format::{BatchHeader, HEADER_BYTES, Place},
@@ -387,7 +387,7 @@ pub fn equals(
     rig: &Rig,
     recovered: &Recovered,
     commit: Commit,
-) -> Result<(), String> {
+) -> Result<(), Breach> {
     for (shard, model) in models {
         let Some(found) = recovered.shards.get(shard) else {
             let empty = *model == ShardModel::default();

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use curia_fsm::sessions::is_delayed;
+use curia_wal::fault_tests::Breach;
 use wire::{Command, KvCommand, KvVerb};
 
 use super::*;
@@ -95,7 +96,7 @@ impl Leader {
         self.on_its_way.push_back((bytes, about));
     }
 
-    fn take(&mut self, step: &Step) -> Result<(), String> {
+    fn take(&mut self, step: &Step) -> Result<(), Breach> {
         match *step {
             Step::Pass(ms) => {
                 let until_ns = self.now_ns + ms * MS;
@@ -144,7 +145,9 @@ impl Leader {
                 self.replica.leader_tasks.refused(self.now_ns);
                 let next_ns = self.replica.leader_tasks.next_ns();
                 if next_ns.is_some_and(|next_ns| next_ns <= self.now_ns) {
-                    return Err("what was refused is tried again at once, for ever".to_owned());
+                    return Err(Breach(
+                        "what was refused is tried again at once, for ever".to_owned(),
+                    ));
                 }
             }
             Step::Renew(_) | Step::Destroy(_) => {}
@@ -160,7 +163,7 @@ impl Leader {
     }
 
     /// Applies the next entry, and checks the state of every session.
-    fn apply(&mut self) -> Result<(), String> {
+    fn apply(&mut self) -> Result<(), Breach> {
         let (bytes, about) = self.on_its_way.pop_front().expect("it was counted");
         let Replica { fsm, leader_tasks } = &mut self.replica;
         let index = Index(fsm.applied().0.0 + 1);
@@ -184,7 +187,7 @@ impl Leader {
                 life.lost_ns = Some(self.now_ns);
                 if !life.destroyed && lived_ms < u64::from(fsm.feature_level()) * life.ttl_ms {
                     let ttl_ms = life.ttl_ms;
-                    return Err(format!("a TTL of {ttl_ms} ms was over after {lived_ms} ms"));
+                    return Err(format!("a TTL of {ttl_ms} ms was over after {lived_ms} ms").into());
                 }
             }
             let locked = tables.kvs.get(id(at).as_bytes()).is_some();
@@ -193,7 +196,7 @@ impl Leader {
                 && self.now_ns < lost_ns + DELAY_MS * MS
             {
                 let after_ms = (self.now_ns - lost_ns) / MS;
-                return Err(format!("a lock-delay of {DELAY_MS} ms was {after_ms} ms"));
+                return Err(format!("a lock-delay of {DELAY_MS} ms was {after_ms} ms").into());
             }
         }
         Ok(())

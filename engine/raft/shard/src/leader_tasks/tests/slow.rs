@@ -10,6 +10,8 @@
 
 use super::*;
 
+use curia_wal::fault_tests::Breach;
+
 const TURN_NS: u64 = 5 * MS;
 const TTLS_MS: [u64; 4] = [200, 500, 2_000, 10_000];
 /// Thousandths of a second that a server counts in a second.
@@ -113,7 +115,7 @@ impl World {
 
     /// The leader applies what is committed and on its disk, the others what they have heard is committed,
     /// and the clock moves.
-    fn turn(&mut self) -> Result<(), String> {
+    fn turn(&mut self) -> Result<(), Breach> {
         let received = self.durable(self.now_ns);
         self.now_ns += TURN_NS;
         let own = self.durable(self.now_ns.saturating_sub(self.behind_ms * MS));
@@ -133,7 +135,7 @@ impl World {
     }
 
     /// Another leads, or the same again. It has `kept` of the entries that were on their way.
-    fn elect(&mut self, at: usize, kept: usize) -> Result<(), String> {
+    fn elect(&mut self, at: usize, kept: usize) -> Result<(), Breach> {
         self.log.truncate(self.foremost.saturating_add(kept));
         self.replicas[self.leader].leader_tasks.role_changed();
         let now_ns = self.clock_ns(at);
@@ -143,7 +145,7 @@ impl World {
     }
 
     /// A server applies the log up to there, in one run. Whoever waits for it is told, or is not.
-    fn apply(&mut self, at: usize, up_to: usize, answers: bool) -> Result<(), String> {
+    fn apply(&mut self, at: usize, up_to: usize, answers: bool) -> Result<(), Breach> {
         let from = self.applied(at);
         if from >= up_to {
             return Ok(());
@@ -170,11 +172,11 @@ impl World {
 
     /// What has become of everybody, by the server that knows most or by the leader. `renewed` is told that
     /// it is.
-    fn verify(&mut self, at: usize, renewed: Option<usize>) -> Result<(), String> {
+    fn verify(&mut self, at: usize, renewed: Option<usize>) -> Result<(), Breach> {
         let tables = self.replicas[at].fsm.store().tables();
         let (counted_ms, passed_ms) = (lease_clock_ms(tables), self.now_ns / MS);
         if counted_ms > passed_ms * PACES[3] / 1_000 {
-            return Err(format!("{counted_ms} ms were counted in {passed_ms} ms"));
+            return Err(format!("{counted_ms} ms were counted in {passed_ms} ms").into());
         }
         // Two TTLs hold for clocks that are up to 5 % fast, and shrink in proportion beyond.
         let fastest = self.paces.into_iter().fold(1_050, u64::max);
@@ -186,7 +188,9 @@ impl World {
             let lives = get(tables, &id(who)).is_some();
             if lives && renewed == Some(who) {
                 if life.ended_ns.is_some() {
-                    return Err("it was over before its renewal was answered".to_owned());
+                    return Err(Breach(
+                        "it was over before its renewal was answered".to_owned(),
+                    ));
                 }
                 life.renewed_ns = Some(self.now_ns);
             }
@@ -197,7 +201,7 @@ impl World {
                 life.ended_ns = Some(self.now_ns);
                 let (ttl_ms, lived_ms) = (life.ttl_ms, (self.now_ns - renewed_ns) / MS);
                 if lived_ms < ttl_ms * least_per_mille / 1_000 {
-                    return Err(format!("a TTL of {ttl_ms} ms was over after {lived_ms} ms"));
+                    return Err(format!("a TTL of {ttl_ms} ms was over after {lived_ms} ms").into());
                 }
             }
         }
@@ -244,7 +248,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn take(world: &mut World, step: &Step) -> Result<(), String> {
+fn take(world: &mut World, step: &Step) -> Result<(), Breach> {
     match *step {
         Step::Pass(ms) => {
             for _ in 0..(ms * MS).div_ceil(TURN_NS) {
