@@ -331,6 +331,19 @@ pub fn proposer(proposal: &Bootstrap) -> Option<&Member> {
     proposal.members.iter().min_by_key(|member| member.raft_id)
 }
 
+/// Why the first server may accept no proposal, because of its promise to the second.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AlreadyPromised {
+    /// That promise still holds.
+    #[error("{0} has already accepted another proposal, from {1}")]
+    Given(String, String),
+    /// Its outcome is unknown, and the proposal does not list its proposer.
+    #[error(
+        "{0} has accepted a proposal from {1}, which may have formed a cluster: start that server again or, if it is gone for good, restart {0}"
+    )]
+    Undecided(String, String),
+}
+
 /// The one promise a server may have given.
 #[derive(Clone, Debug, Default)]
 pub struct Promise {
@@ -342,19 +355,14 @@ pub struct Promise {
 
 impl Promise {
     /// Why what `own` has promised before forbids this.
-    fn forbids(&self, own: &str, proposal: &Bootstrap) -> Option<String> {
+    fn forbids(&self, own: &str, proposal: &Bootstrap) -> Option<AlreadyPromised> {
         if let Some(given) = self.given.as_ref().filter(|given| *given != proposal) {
             let to = proposer(given).map(named).unwrap_or_default();
-            return Some(format!(
-                "{own} has already accepted another proposal, from {to}"
-            ));
+            return Some(AlreadyPromised::Given(own.to_owned(), to));
         }
         let mut undecided = self.undecided.iter();
         let absent = undecided.find(|proposer| !lists(&proposal.members, proposer.raft_id))?;
-        Some(format!(
-            "{own} has accepted a proposal from {}, which may have formed a cluster: start that server again or, if it is gone for good, restart {own}",
-            named(absent)
-        ))
+        Some(AlreadyPromised::Undecided(own.to_owned(), named(absent)))
     }
 
     /// Accepts or rejects a proposal (rule 3).
@@ -365,7 +373,7 @@ impl Promise {
         };
         let name = &own.member.name;
         if let Some(why) = self.forbids(name, proposal) {
-            return refuse(why);
+            return refuse(why.to_string());
         }
         if !proposal.members.contains(&own.member) {
             return refuse(format!(
@@ -402,7 +410,7 @@ impl Promise {
     ///
     /// # Errors
     /// When what was promised before forbids it.
-    pub fn give(&mut self, proposal: &Bootstrap) -> Result<(), String> {
+    pub fn give(&mut self, proposal: &Bootstrap) -> Result<(), AlreadyPromised> {
         if let Some(why) = self.forbids("this server", proposal) {
             return Err(why);
         }

@@ -8,9 +8,9 @@ use std::{fs, io, path::Path};
 
 use curia_io::{Dir, replace_file};
 use serde::{Deserialize, Serialize};
-use wire::Hello;
+use wire::{ClusterId, Hello};
 
-use crate::identity::Identity;
+use crate::{FileError, identity::Identity};
 
 const FILE: &str = "left.json";
 
@@ -39,6 +39,19 @@ pub enum Rejoin {
     Never,
 }
 
+/// The refusal of a server that belongs to another cluster than the one that this server has left.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "server {name} at {address} belongs to cluster {cluster_id}, but this server has left cluster {left}, rejoins only \
+     that one and keeps its data; to join the other, stop it and move its data directory aside"
+)]
+pub struct OtherCluster {
+    name: String,
+    address: String,
+    cluster_id: ClusterId,
+    left: String,
+}
+
 impl Departure {
     /// What a start with this configuration does.
     pub fn next_start(&self, rejoin_after_leave: Option<bool>, has_retry_join: bool) -> Rejoin {
@@ -52,50 +65,51 @@ impl Departure {
     }
 
     /// Refuses a member of another cluster, whose data would replace this server's.
-    pub fn check_cluster(&self, theirs: &Hello) -> Result<(), String> {
+    pub fn check_cluster(&self, theirs: &Hello) -> Result<(), OtherCluster> {
         match &self.cluster_id {
             Some(left) if theirs.has_state && theirs.cluster_id.to_string() != *left => {
-                Err(format!(
-                    "server {} at {} belongs to cluster {}, but this server has left cluster {left}, rejoins only that \
-                 one and keeps its data; to join the other, stop it and move its data directory aside",
-                    theirs.name, theirs.address, theirs.cluster_id
-                ))
+                Err(OtherCluster {
+                    name: theirs.name.clone(),
+                    address: theirs.address.clone(),
+                    cluster_id: theirs.cluster_id,
+                    left: left.clone(),
+                })
             }
             _ => Ok(()),
         }
     }
 
     /// Writes the file, durably.
-    pub fn write(&self, data_dir: &Path) -> Result<(), String> {
+    pub fn write(&self, data_dir: &Path) -> Result<(), FileError> {
         let json = serde_json::to_vec_pretty(self).expect("a departure is plain data");
         let written = Dir::open(data_dir).and_then(|dir| replace_file(&dir, FILE, &json));
-        written.map_err(|error| describe(data_dir, error))
+        written.map_err(|error| failed(data_dir, error))
     }
 
     /// Reads the file. `None` if there is none, or if the server has joined a cluster since.
-    pub fn read(data_dir: &Path, identity: &Identity) -> Result<Option<Self>, String> {
+    pub fn read(data_dir: &Path, identity: &Identity) -> Result<Option<Self>, FileError> {
         let json = match fs::read(data_dir.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|error| describe(data_dir, error))?,
+            read => read.map_err(|error| failed(data_dir, error))?,
         };
         let mut departure: Self = serde_json::from_slice(&json)
-            .map_err(|error| describe(data_dir, format!("{error}; delete the file")))?;
+            .map_err(|error| FileError::Damaged(data_dir.join(FILE), error))?;
         departure.cluster_id = departure.cluster_id.or_else(|| identity.cluster_id.clone());
         let applies = departure.raft_id == identity.raft_id || identity.cluster_id.is_none();
         Ok(applies.then_some(departure))
     }
 
     /// Removes the file, if there is one.
-    pub fn remove(data_dir: &Path) -> Result<(), String> {
+    pub fn remove(data_dir: &Path) -> Result<(), FileError> {
         match fs::remove_file(data_dir.join(FILE)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe(data_dir, error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(data_dir, error)),
             _ => Ok(()),
         }
     }
 }
 
-fn describe(data_dir: &Path, error: impl std::fmt::Display) -> String {
-    format!("{}: {error}", data_dir.join(FILE).display())
+fn failed(data_dir: &Path, error: io::Error) -> FileError {
+    FileError::Io(data_dir.join(FILE), error)
 }
 
 #[cfg(test)]
@@ -111,7 +125,7 @@ mod tests {
         let mut data = DataDir::open(dir.path(), None, "dc1", 1).unwrap();
         data.join_cluster(Uuid([1; 16]), b"old").unwrap();
         let old = data.identity().clone();
-        assert_eq!(Departure::read(dir.path(), &old), Ok(None));
+        assert_eq!(Departure::read(dir.path(), &old).unwrap(), None);
         let departure = Departure {
             raft_id: old.raft_id,
             rejoin: true,

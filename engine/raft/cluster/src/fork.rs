@@ -7,37 +7,36 @@ use std::{fs, io, path::Path};
 
 use curia_io::{Dir, replace_file};
 
+use crate::FileError;
+
 const FILE: &str = "forked";
 
 /// Records the cause of the stop, durably.
-pub fn record(data_dir: &Path, cause: &str) -> Result<(), String> {
+pub fn record(data_dir: &Path, cause: &str) -> Result<(), FileError> {
     let written = Dir::open(data_dir).and_then(|dir| replace_file(&dir, FILE, cause.as_bytes()));
-    written.map_err(|error| describe(data_dir, error))
+    written.map_err(|error| failed(data_dir, error))
 }
 
 /// Fails with the recorded cause, if there is one.
-pub fn refuse_start(data_dir: &Path) -> Result<(), String> {
+pub fn refuse_start(data_dir: &Path) -> Result<(), FileError> {
     match fs::read(data_dir.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(describe(data_dir, error)),
-        Ok(cause) => Err(describe(
-            data_dir,
-            format!(
-                "{}. If the servers with the other history have been replaced instead, delete this file",
-                String::from_utf8_lossy(&cause)
-            ),
-        )),
+        Err(error) => Err(failed(data_dir, error)),
+        Ok(cause) => {
+            let cause = String::from_utf8_lossy(&cause).into_owned();
+            Err(FileError::Forked(data_dir.join(FILE), cause))
+        }
     }
 }
 
 /// Removes the record, if there is one.
-pub fn clear(data_dir: &Path) -> Result<(), String> {
+pub fn clear(data_dir: &Path) -> Result<(), FileError> {
     match fs::remove_file(data_dir.join(FILE)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(describe(data_dir, error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(data_dir, error)),
         _ => Ok(()),
     }
 }
 
-fn describe(data_dir: &Path, what: impl std::fmt::Display) -> String {
-    format!("{}: {what}", data_dir.join(FILE).display())
+fn failed(data_dir: &Path, error: io::Error) -> FileError {
+    FileError::Io(data_dir.join(FILE), error)
 }

@@ -9,6 +9,9 @@
 pub mod bootstrap;
 pub mod departure;
 pub mod entries;
+mod error;
 pub mod fork;
 pub mod identity;
 pub mod origin;
+
+pub use error::FileError;

@@ -131,7 +131,7 @@ impl Executor {
         self.create_logs(data, &formed.peer_sets)?;
         data.join_cluster(system.cluster_id, &system.encode())
             .map_err(StartError::of)?;
-        Departure::remove(data.path())?;
+        Departure::remove(data.path()).map_err(StartError::of)?;
         for (shard, peers) in (0..).map(ShardId).zip(&formed.peer_sets) {
             self.place.directory.with(|it| it.learn(shard, peers));
         }

@@ -20,7 +20,7 @@ impl Executor {
         // A server that rejoins still names its old cluster, whose logs are about to be removed.
         if let Some(departure) = &self.place.departure {
             // From here on only this file names the cluster, which one of release 0.5 does not.
-            departure.write(data.path())?;
+            departure.write(data.path()).map_err(StartError::of)?;
             data.save().map_err(StartError::of)?;
         }
         logs::remove_surplus(data.path(), count)?;

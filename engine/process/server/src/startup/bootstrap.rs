@@ -146,7 +146,8 @@ impl BootstrapState {
 
     /// Refuses a member of a cluster other than the one that this server has left.
     pub fn check_cluster(&self, theirs: &Hello) -> Result<(), String> {
-        (self.departure.as_ref()).map_or(Ok(()), |it| it.check_cluster(theirs))
+        let checked = (self.departure.as_ref()).map_or(Ok(()), |it| it.check_cluster(theirs));
+        checked.map_err(|why| why.to_string())
     }
 
     /// Why this server must not accept a proposal now.
@@ -497,7 +498,8 @@ async fn propose(
         depths: bootstrap_state.own.depths.clone(),
         members,
     };
-    bootstrap_state.promise.borrow_mut().give(&bootstrap)?;
+    let given = bootstrap_state.promise.borrow_mut().give(&bootstrap);
+    given.map_err(|why| why.to_string())?;
     let mut result = collect_promises(bootstrap_state, greeter, &bootstrap).await;
     // The last check: nothing awaits between here and making the cluster durable.
     if let Some(why) = bootstrap_state

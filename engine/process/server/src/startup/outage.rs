@@ -32,7 +32,7 @@ pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<()
     let failed = format!("recovery failed: {}", path.display());
     let json = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return fork::refuse_start(&place.path).map_err(StartError::from);
+            return fork::refuse_start(&place.path).map_err(StartError::of);
         }
         read => read.context(&failed)?,
     };
@@ -62,8 +62,8 @@ pub fn apply_peers_file(config: &AgentConfig, place: &ExecutorSpec) -> Result<()
         log.flush_blocking(&disk, boottime_ns())
             .context(dir.display())?;
     }
-    fork::clear(&place.path)?;
-    Departure::remove(&place.path)?;
+    fork::clear(&place.path).map_err(StartError::of)?;
+    Departure::remove(&place.path).map_err(StartError::of)?;
     let removed = fs::remove_file(&path).and_then(|()| fs::File::open(folder)?.sync_all());
     removed
         .context(&failed)

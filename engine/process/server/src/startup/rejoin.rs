@@ -20,7 +20,7 @@ pub fn prepare(
     data: &mut DataDir,
     config: &mut AgentConfig,
 ) -> Result<Option<Departure>, StartError> {
-    let departure = Departure::read(data.path(), data.identity())?;
+    let departure = Departure::read(data.path(), data.identity()).map_err(StartError::of)?;
     // An outage recovery needs the data that the server has kept.
     let Some(departure) = departure.filter(|_| !data.path().join(PEERS_FILE).exists()) else {
         return Ok(None);
