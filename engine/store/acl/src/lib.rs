@@ -32,7 +32,7 @@ pub use builtin::{
 pub use compiler::{Compiler, Source};
 pub use identity::{node_identity, service_identity, valid_identity_name};
 pub use rules::{RULES_BYTES_MAX, Rule, Rules, RulesError, Scope};
-pub use template::Template;
+pub use template::{Template, VariableError};
 
 /// How much is granted, or wanted. The order is what enforcing needs: a grant covers every want
 /// that is not greater.

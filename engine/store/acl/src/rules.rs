@@ -36,6 +36,15 @@ pub struct RulesError {
 }
 
 impl RulesError {
+    fn new(why: String) -> Self {
+        Self { why, line: None }
+    }
+
+    /// Names the block that holds the cause.
+    fn within(self, place: &str) -> Self {
+        Self::new(format!("{place}: {}", self.why))
+    }
+
     /// The line of the policy that the error is about, from 1.
     pub fn line(&self) -> Option<usize> {
         self.line
@@ -94,25 +103,30 @@ enum Origin {
 
 impl Origin {
     /// Refuses an unknown key of a new policy that is close to a known one.
-    fn unknown<'k>(self, word: &str, known: impl Iterator<Item = &'k str>) -> Result<(), String> {
+    fn unknown<'k>(
+        self,
+        word: &str,
+        known: impl Iterator<Item = &'k str>,
+    ) -> Result<(), RulesError> {
         if self == Self::Stored {
             return Ok(());
         }
         if word.eq_ignore_ascii_case("sentinel") {
-            return Err(
-                "\"sentinel\" is not supported, so its conditions would not hold: remove it".into(),
-            );
+            return Err(RulesError::new(
+                "\"sentinel\" is not supported, so its conditions would not hold: remove it"
+                    .to_owned(),
+            ));
         }
         match nearest(&word.to_ascii_lowercase(), known) {
-            Some(meant) => Err(format!(
+            Some(meant) => Err(RulesError::new(format!(
                 "{word:?} is not a known key: write {meant:?}, or remove it"
-            )),
+            ))),
             None => Ok(()),
         }
     }
 
     /// Drops an error in a stored policy.
-    fn tolerate<T: Default>(self, read: Result<T, String>) -> Result<T, String> {
+    fn tolerate<T: Default>(self, read: Result<T, RulesError>) -> Result<T, RulesError> {
         match self {
             Self::New => read,
             Self::Stored => Ok(read.unwrap_or_default()),
@@ -134,7 +148,7 @@ impl Rules {
     fn parse_as(text: &str, origin: Origin) -> Result<Self, RulesError> {
         if text.len() > RULES_BYTES_MAX {
             let why = format!("{} bytes, at most {RULES_BYTES_MAX}", text.len());
-            return Err(RulesError { why, line: None });
+            return Err(RulesError::new(why));
         }
         let members = match origin {
             Origin::New => hcl::parse_with_position(text),
@@ -161,9 +175,9 @@ impl Rules {
                 Some(tenancy) => tenancy.add_denials(&word, node, origin, &mut denials),
                 None => rules.read(&word, node, origin, &mut path),
             };
-            read.map_err(|why| RulesError {
-                why,
+            read.map_err(|error| RulesError {
                 line: hcl::line_of_member(text, &path.numbers[..path.length]),
+                ..error
             })?;
         }
         rules.0.extend(denials);
@@ -206,7 +220,7 @@ impl Rules {
         node: Node,
         origin: Origin,
         path: &mut Path,
-    ) -> Result<(), String> {
+    ) -> Result<(), RulesError> {
         let Some((resource, is_prefix)) = resource(word) else {
             // `name = "x"` is no misspelling of `node`, whose rules are blocks.
             let is_block = matches!(node, Node::Object(_) | Node::List(_));
@@ -272,7 +286,7 @@ impl Tenancy {
         node: Node,
         origin: Origin,
         denials: &mut Vec<Rule>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RulesError> {
         for (name, body) in origin.tolerate(each_member(node, word))? {
             if !self.covers_default(&name) {
                 continue;
@@ -284,7 +298,7 @@ impl Tenancy {
                     Some(inner) => inner.add_denials(&word, node, origin, denials),
                     None => rules.read(&word, node, origin, &mut Path::default()),
                 };
-                origin.tolerate(read.map_err(|why| format!("{place}: {why}")))?;
+                origin.tolerate(read.map_err(|error| error.within(&place)))?;
                 denials.extend(
                     rules
                         .0
@@ -323,7 +337,7 @@ impl Granted {
         body: Node,
         origin: Origin,
         path: &mut Path,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RulesError> {
         let mut policy = None;
         let mut intentions = None;
         for (number, (word, value)) in each_member(body, place)?.into_iter().enumerate() {
@@ -338,7 +352,7 @@ impl Granted {
                 _ => {
                     origin
                         .unknown(&word, ["policy", "intentions"].into_iter())
-                        .map_err(|why| format!("{place}: {why}"))?;
+                        .map_err(|error| error.within(place))?;
                     continue;
                 }
             };
@@ -354,13 +368,13 @@ impl Granted {
             .map(|member| read(Resource::Intention, member))
             .transpose()?;
         path.length = 2;
-        let policy = policy.ok_or_else(|| format!("{place} has no policy"))?;
+        let policy = policy.ok_or_else(|| RulesError::new(format!("{place} has no policy")))?;
         Ok(Self { policy, intentions })
     }
 }
 
 /// The members of a block, or of each block of a list: HCL's blocks as JSON may be written so.
-fn each_member(node: Node, place: &str) -> Result<Vec<(String, Node)>, String> {
+fn each_member(node: Node, place: &str) -> Result<Vec<(String, Node)>, RulesError> {
     match node {
         Node::Object(members) => Ok(members),
         Node::List(items) => {
@@ -377,8 +391,8 @@ fn each_member(node: Node, place: &str) -> Result<Vec<(String, Node)>, String> {
     }
 }
 
-fn needs_block(place: &str, node: &Node) -> String {
-    format!("{place}: {} where a block is needed", node.what())
+fn needs_block(place: &str, node: &Node) -> RulesError {
+    RulesError::new(format!("{place}: {} where a block is needed", node.what()))
 }
 
 /// Whether no access level is given.
@@ -418,9 +432,12 @@ fn whole_resource(given: &str) -> Option<&'static str> {
     (!resource.is_named()).then(|| resource.word())
 }
 
-fn level(resource: Resource, place: &str, node: Node) -> Result<Access, String> {
+fn level(resource: Resource, place: &str, node: Node) -> Result<Access, RulesError> {
     let Node::Text(text) = node else {
-        return Err(format!("{place}: {} where a string is needed", node.what()));
+        return Err(RulesError::new(format!(
+            "{place}: {} where a string is needed",
+            node.what()
+        )));
     };
     match text.to_ascii_lowercase().as_str() {
         "deny" => Ok(Access::Deny),
@@ -432,9 +449,9 @@ fn level(resource: Resource, place: &str, node: Node) -> Result<Access, String> 
                 Resource::Key => ", list",
                 _ => "",
             };
-            Err(format!(
+            Err(RulesError::new(format!(
                 "{place}: {text:?} is not one of deny, read{list}, write"
-            ))
+            )))
         }
     }
 }

@@ -27,6 +27,24 @@ pub struct Template {
     pub variable: Option<&'static str>,
 }
 
+/// Why a template cannot be rendered. The texts are Consul's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum VariableError {
+    /// The template takes a name, and none is given.
+    #[error("1 error occurred:\n\t* Invalid type. Expected: object, given: null\n\n")]
+    Missing,
+    /// The name is not [valid](valid_identity_name).
+    #[error(
+        "{kind} identity {name:?} has an invalid name. Only lowercase alphanumeric characters, '-' and '_' are allowed"
+    )]
+    InvalidName {
+        /// What the variable names.
+        kind: &'static str,
+        /// The name that was given.
+        name: String,
+    },
+}
+
 /// The text of a template, from rules for a whole resource and rules for a name or prefix.
 macro_rules! text {
     ($($whole:ident = $level:literal,)* ; $($resource:ident $name:literal $access:literal,)*) => {
@@ -133,20 +151,18 @@ impl Template {
     /// The rules for this value of the variable. A template without a variable ignores the value.
     ///
     /// # Errors
-    /// Consul's text for a missing or invalid name.
-    pub fn render(&self, variable: Option<&str>) -> Result<String, String> {
+    /// If the name is missing or invalid.
+    pub fn render(&self, variable: Option<&str>) -> Result<String, VariableError> {
         match (self.variable, variable) {
             (None, _) => Ok(self.text.to_owned()),
-            (Some(_), None) => {
-                Err("1 error occurred:\n\t* Invalid type. Expected: object, given: null\n\n".into())
-            }
+            (Some(_), None) => Err(VariableError::Missing),
             (Some(_), Some(name)) if valid_identity_name(name) => {
                 Ok(self.text.replace(PLACEHOLDER, name))
             }
-            (Some(kind), Some(name)) => Err(format!(
-                "{kind} identity {name:?} has an invalid name. Only lowercase alphanumeric \
-                 characters, '-' and '_' are allowed"
-            )),
+            (Some(kind), Some(name)) => Err(VariableError::InvalidName {
+                kind,
+                name: name.to_owned(),
+            }),
         }
     }
 }

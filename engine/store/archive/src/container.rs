@@ -265,25 +265,25 @@ fn read(from: impl Read, state: &mut impl Write) -> Result<Meta, ArchiveError> {
 }
 
 /// Whether the list has the sum of both files, and no other.
-fn check_sums(found: &[(&str, String)], sums: &[u8]) -> Result<(), String> {
-    let sums = std::str::from_utf8(sums).map_err(|error| error.to_string())?;
+fn check_sums(found: &[(&str, String)], sums: &[u8]) -> Result<(), ArchiveError> {
+    let sums = std::str::from_utf8(sums).map_err(|error| ArchiveError(error.to_string()))?;
     let mut listed = Vec::new();
     for line in sums.lines() {
         let (sum, name) = line
             .split_once("  ")
-            .ok_or_else(|| format!("no checksum in {line:?}"))?;
+            .ok_or_else(|| ArchiveError(format!("no checksum in {line:?}")))?;
         let of_name = found.iter().filter(|(known, _)| *known != SUMS);
         let mut of_name = of_name.filter(|(known, _)| *known == name);
         match of_name.next() {
-            None => return Err(format!("list missing hash for {name:?}")),
+            None => return Err(ArchiveError(format!("list missing hash for {name:?}"))),
             Some((_, found)) if !found.eq_ignore_ascii_case(sum) => {
-                return Err(format!("hash check failed for {name:?}"));
+                return Err(ArchiveError(format!("hash check failed for {name:?}")));
             }
             Some(_) => listed.push(name),
         }
     }
     match [META, STATE].iter().find(|name| !listed.contains(name)) {
-        Some(name) => Err(format!("file missing for {name:?}")),
+        Some(name) => Err(ArchiveError(format!("file missing for {name:?}"))),
         None => Ok(()),
     }
 }

@@ -30,28 +30,32 @@ pub(super) fn read_row(kind: u8, rows: &mut Rows<impl Read>) -> Result<(), Archi
             )));
         }
     };
-    check(name, &rows.value::<ByteBuf>(name)?).map_err(ArchiveError)
+    check(name, &rows.value::<ByteBuf>(name)?)
 }
 
-fn check(kind: &str, message: &[u8]) -> Result<(), String> {
+fn check(kind: &str, message: &[u8]) -> Result<(), ArchiveError> {
     const REMEDY: &str = "and save the snapshot again";
-    let malformed = || format!("{kind} row of the snapshot: it is no message with a name");
+    let malformed = || {
+        ArchiveError(format!(
+            "{kind} row of the snapshot: it is no message with a name"
+        ))
+    };
     let fields = texts_and_messages(message).ok_or_else(malformed)?;
     let name = fields.iter().find(|field| field.number == NAME_FIELD);
     let name = name.ok_or_else(malformed)?.bytes;
     if name != DEFAULT {
         let name = String::from_utf8_lossy(name);
         let name = String::from_iter(name.chars().take(SHOWN_NAME_CHARS_MAX));
-        return Err(format!(
+        return Err(ArchiveError(format!(
             "the snapshot has the {kind} {name:?} of Consul Enterprise, and curia has only the default one; \
              move its data to the default {kind}, delete it, {REMEDY}"
-        ));
+        )));
     }
     if !fields.iter().all(Field::has_no_effect) {
-        return Err(format!(
+        return Err(ArchiveError(format!(
             "the {kind} \"default\" of Consul Enterprise has default policies, default roles or other settings, \
              which curia cannot apply; attach such policies and roles to the tokens, remove the settings, {REMEDY}"
-        ));
+        )));
     }
     Ok(())
 }

@@ -28,6 +28,25 @@ pub enum LossKind {
     Management,
 }
 
+/// A name that no [`LossKind`] has.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "Invalid {ACCEPT_LOSS} {0:?}: give keys, rows, tokens or management, with commas between them"
+)]
+pub struct UnknownLoss(String);
+
+/// The refusal of a restore with a loss that its caller has not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "nothing was restored, because {reasons}. To accept that, add -{ACCEPT_LOSS}={names} to the command, \
+     or ?{ACCEPT_LOSS}={names} to the request"
+)]
+pub struct UnacceptedLoss {
+    reasons: String,
+    /// All losses of the restore, also the accepted ones.
+    names: String,
+}
+
 impl LossKind {
     const ALL: [Self; 4] = [Self::Keys, Self::Rows, Self::Tokens, Self::Management];
 
@@ -44,12 +63,10 @@ impl LossKind {
     ///
     /// # Errors
     /// For any other text, also an empty one.
-    pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, UnknownLoss> {
         let parse = |name: &str| {
             let found = Self::ALL.into_iter().find(|kind| kind.name() == name);
-            found.ok_or_else(|| {
-                format!("Invalid {ACCEPT_LOSS} {name:?}: give keys, rows, tokens or management, with commas between them")
-            })
+            found.ok_or_else(|| UnknownLoss(name.to_owned()))
         };
         text.split(',').map(parse).collect()
     }
@@ -114,7 +131,7 @@ impl Comparison {
     ///
     /// # Errors
     /// Each other loss, and how to accept it.
-    pub fn check(&self, accepted: &[LossKind]) -> Result<(), String> {
+    pub fn check(&self, accepted: &[LossKind]) -> Result<(), UnacceptedLoss> {
         let mut names = Vec::new();
         let mut reasons = Vec::new();
         for kind in LossKind::ALL {
@@ -129,11 +146,10 @@ impl Comparison {
         if reasons.is_empty() {
             return Ok(());
         }
-        let (reasons, names) = (reasons.join("; "), names.join(","));
-        Err(format!(
-            "nothing was restored, because {reasons}. To accept that, add -{ACCEPT_LOSS}={names} to the command, \
-             or ?{ACCEPT_LOSS}={names} to the request"
-        ))
+        Err(UnacceptedLoss {
+            reasons: reasons.join("; "),
+            names: names.join(","),
+        })
     }
 
     fn loss(&self, kind: LossKind) -> Option<String> {
@@ -265,7 +281,8 @@ mod tests {
                 replicates_tokens,
                 ..comparison(meta(Some("own"), "s", 10), local, expires_ns)
             };
-            let refusal = found.check(&[]).err().unwrap_or_default();
+            let refusal = found.check(&[]).err();
+            let refusal = refusal.map(|why| why.to_string()).unwrap_or_default();
             assert_eq!(refusal.contains("(1), such as accessor"), is_revived);
             assert!(!refusal.contains("hidden"), "{refusal}");
         }
@@ -278,16 +295,24 @@ mod tests {
             ..comparison(meta(Some("other"), "s", 10), false, 0)
         };
         let check = |names| found.check(&LossKind::parse_list(names).unwrap());
-        let refusal = check("keys,tokens").unwrap_err();
+        let refusal = check("keys,tokens").unwrap_err().to_string();
         assert!(refusal.contains("checks (1)") && !refusal.contains("another cluster"));
         assert!(refusal.contains("-accept-loss=keys,rows "), "{refusal}");
-        assert!(check("rows").unwrap_err().contains("another cluster"));
+        assert!(
+            check("rows")
+                .unwrap_err()
+                .to_string()
+                .contains("another cluster")
+        );
         assert_eq!(check("rows,keys"), Ok(()));
         let locked_out = Comparison {
             loses_management: true,
             ..found.clone()
         };
-        let refusal = locked_out.check(&LossKind::ALL[..3]).unwrap_err();
+        let refusal = locked_out
+            .check(&LossKind::ALL[..3])
+            .unwrap_err()
+            .to_string();
         assert!(refusal.contains("-accept-loss=keys,rows,management "));
         assert_eq!(locked_out.check(&LossKind::ALL), Ok(()));
         for text in ["", "all", "true", "keys,"] {

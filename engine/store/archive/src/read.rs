@@ -14,6 +14,7 @@ mod catalog;
 mod config;
 mod found;
 mod keys;
+mod records;
 mod sessions;
 
 use std::{
@@ -21,20 +22,16 @@ use std::{
     io::{self, Read, Write},
 };
 
-use acl::BOOTSTRAPPED;
-use curia_definitions::prepared::Definition;
-use curia_fsm::{acl::initial, restore::try_out};
+use curia_fsm::restore::{RestoreError, try_out};
 use curia_state::{
-    IndexRow,
-    records::{AclAuthMethod, AclBindingRule},
-    schema::{AclAuthMethods, AclBindingRules, Indexes},
+    index::IndexError,
+    records::{AclAuthMethod, AclBindingRule, RecordError},
 };
-use wire::Index;
 
 use super::{
-    ArchiveError, auth_methods, consul, enterprise,
+    ArchiveError, consul,
     guard::Tokens,
-    losses::{GossipSessions, Loss, Losses},
+    losses::{GossipSessions, Losses},
     rows::Rows,
 };
 
@@ -65,6 +62,23 @@ impl From<io::Error> for ConvertError {
     }
 }
 
+/// Why one row of an archive cannot be converted.
+#[derive(Debug, thiserror::Error)]
+enum InvalidRow {
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Key(#[from] IndexError),
+    #[error("{0}")]
+    Malformed(String),
+}
+
+impl InvalidRow {
+    fn in_row(self, name: &str) -> ArchiveError {
+        ArchiveError(format!("{name} row of the snapshot: {self}"))
+    }
+}
+
 /// Reads the rows of `state.bin`. The keys are written to `keys`, in the format of
 /// `curia_fsm::restore`. `records_bytes_max` limits the staged size of all other rows, which are held
 /// in memory.
@@ -85,7 +99,7 @@ pub fn convert(
 }
 
 /// The error for records that contradict each other.
-pub fn conflict(why: String) -> ArchiveError {
+pub fn conflict(why: RestoreError) -> ArchiveError {
     ArchiveError(format!("the snapshot cannot be restored: {why}"))
 }
 
@@ -140,82 +154,13 @@ pub fn convert_for(
     };
     while let Some(kind) = rows.next_kind()? {
         let name = consul::kind_name(kind).unwrap_or("unknown");
-        let wrong = |why: String| ArchiveError(format!("{name} row of the snapshot: {why}"));
-        match kind {
-            consul::KVS => {
-                found.key(rows.value(name)?).map_err(wrong)?;
-                keys(&found.last_key, &found.row)?;
-            }
-            consul::REGISTER => found.register(rows.value(name)?).map_err(wrong)?,
-            consul::SESSION => found.session(rows.value(name)?).map_err(wrong)?,
-            consul::COORDINATES => {
-                // One by one: an empty one takes a byte there, and a hundred here.
-                for _ in 0..rows.length(name)? {
-                    found.coordinate(rows.value(name)?).map_err(wrong)?;
-                    found.check_length(&mut may_hold)?;
-                }
-            }
-            consul::PREPARED_QUERY => {
-                let (query, bytes) = rows.value_and_bytes::<Definition>(name)?;
-                let indexes = Rows::new(&bytes[..]).value(name)?;
-                found.query(&query, &indexes).map_err(wrong)?;
-            }
-            consul::AUTOPILOT => found.autopilot(rows.value(name)?).map_err(wrong)?,
-            consul::ACL_TOKEN => found.token(rows.value(name)?).map_err(wrong)?,
-            consul::ACL_POLICY => found.policy(rows.value(name)?).map_err(wrong)?,
-            consul::ACL_ROLE => found.role(rows.value(name)?).map_err(wrong)?,
-            consul::ACL_AUTH_METHOD => {
-                let method = rows.value::<auth_methods::Method>(name)?.into_record();
-                if method.method_type != "jwt" {
-                    found.losses.add(Loss::AuthMethodType);
-                }
-                found.auth_methods.push(method.clone());
-                found.record::<AclAuthMethods, _>(method).map_err(wrong)?;
-            }
-            consul::ACL_BINDING_RULE => {
-                let rule = rows.value::<auth_methods::Rule>(name)?.into_record();
-                found.binding_rules.push(rule.clone());
-                found.record::<AclBindingRules, _>(rule).map_err(wrong)?;
-            }
-            consul::CONFIG_ENTRY => found.entry(&rows.raw(name)?).map_err(wrong)?,
-            consul::INDEX => {
-                let index: consul::IndexEntry = rows.value(name)?;
-                found.last_index = found.last_index.max(index.value);
-                if index.key == BOOTSTRAPPED && index.value > 0 {
-                    found.bootstrapped(index.value).map_err(wrong)?;
-                } else if initial::is_record(index.key.as_bytes()) {
-                    let record = IndexRow::new(index.key.as_bytes(), Index(index.value));
-                    found.row::<Indexes>(&record).map_err(wrong)?;
-                }
-            }
-            consul::ACL_BOOTSTRAP => {
-                rows.skip(name)?;
-                found.bootstrapped(1).map_err(wrong)?;
-            }
-            consul::TOMBSTONE => rows.skip(name)?,
-            // These are derived from other rows, or track Consul's own chunked writes and format migrations.
-            consul::CHUNKING_STATE | consul::SYSTEM_METADATA | consul::KIND_SERVICE_NAME => {
-                rows.skip(name)?;
-                found.is_from_consul = true;
-            }
-            consul::LEGACY_ACL => {
-                return Err(ArchiveError(
-                    "tokens from before Consul 1.4 cannot be restored: upgrade them in Consul first"
-                        .to_owned(),
-                )
-                .into());
-            }
-            consul::ENTERPRISE.. => {
-                enterprise::read_row(kind, &mut rows)?;
-                found.is_from_enterprise = true;
-            }
-            kind if consul::kind_name(kind).is_none() => {
-                return Err(ArchiveError(format!("Unrecognized msg type {kind}")).into());
-            }
-            _ => {
-                rows.skip(name)?;
-                found.losses.add(Loss::Unsupported(name));
-            }
+        if kind == consul::KVS {
+            found
+                .key(rows.value(name)?)
+                .map_err(|why| why.in_row(name))?;
+            keys(&found.last_key, &found.row)?;
+        } else {
+            found.read_record((kind, name), &mut rows, &mut may_hold)?;
         }
         found.check_length(&mut may_hold)?;
     }

@@ -61,6 +61,8 @@ impl<R: Read> Rows<R> {
     }
 
     /// The next value.
+    // The decoder of each type is tens of KB. Inlined, they would all end up in the function that reads the rows.
+    #[inline(never)]
     pub(super) fn value<T: for<'de> Deserialize<'de>>(
         &mut self,
         name: &str,

@@ -154,7 +154,7 @@ fn parse_time(text: &str) -> Option<u64> {
 }
 
 /// Go's structure as JSON, without its empty fields. `Err` for a value that the APIs would reject.
-pub(super) fn from_go(mut value: Value) -> Result<JsonText, String> {
+pub(super) fn from_go(mut value: Value) -> Result<JsonText, serde_json::Error> {
     each_duration(&mut value, printed);
     whole_numbers(&mut value);
     match value {
@@ -171,7 +171,7 @@ pub(super) fn from_go(mut value: Value) -> Result<JsonText, String> {
 pub(super) fn entry_from_go(
     kind: &str,
     mut fields: Map<String, Value>,
-) -> Result<JsonText, String> {
+) -> Result<JsonText, serde_json::Error> {
     remove_internal_fields(kind, &mut fields);
     fields.retain(|_, field| !is_empty(field));
     complete_intentions(kind, &mut fields);
@@ -212,14 +212,13 @@ fn printed(number: &Value) -> Option<Value> {
     })
 }
 
-fn text_of(fields: Map<String, Value>) -> Result<JsonText, String> {
+fn text_of(fields: Map<String, Value>) -> Result<JsonText, serde_json::Error> {
     if fields.is_empty() {
         return Ok(JsonText::NONE);
     }
     let text = Value::Object(fields).to_string();
     // MessagePack may be nested more deeply than JSON is read anywhere here.
-    let read = serde_json::from_str::<Value>(&text).and_then(|_| JsonText::parse(&text));
-    read.map_err(|error| error.to_string())
+    serde_json::from_str::<Value>(&text).and_then(|_| JsonText::parse(&text))
 }
 
 /// Makes whole numbers such: Go reads all numbers of JSON as floating-point ones.
@@ -260,7 +259,7 @@ mod tests {
         there["TTL"] = json!(0);
         there["Header"] = Value::Null;
         there["TLSSkipVerify"] = json!(false);
-        assert_eq!(from_go(there), Ok(text));
+        assert_eq!(from_go(there).unwrap(), text);
         assert_eq!(to_go(&JsonText::NONE), Value::Null);
     }
 
@@ -301,7 +300,7 @@ mod tests {
             let Value::Object(fields) = there else {
                 unreachable!("an object");
             };
-            assert_eq!(entry_from_go(&entry.kind, fields), Ok(entry.body));
+            assert_eq!(entry_from_go(&entry.kind, fields).unwrap(), entry.body);
         }
     }
 

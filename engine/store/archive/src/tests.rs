@@ -61,19 +61,19 @@ fn rows(fsm: &Fsm) -> Vec<u8> {
 }
 
 /// An archive and its staged rows.
-fn converted(state: &[u8]) -> Result<(Converted, Vec<u8>), String> {
+fn converted(state: &[u8]) -> Result<(Converted, Vec<u8>), ArchiveError> {
     let mut keys = Vec::new();
     let each_key = |_: &[u8], row: &[u8]| io::Write::write_all(&mut keys, row);
     let mut records = Vec::new();
     let converted = convert_for(state, each_key, &mut records, |_| true);
-    let converted = converted.map_err(|error| error.to_string())?;
+    let converted = converted.map_err(|error| ArchiveError(error.to_string()))?;
     let rehearsed = curia_fsm::restore::piecewise::Rehearsal::default().load(&records);
-    rehearsed.map_err(|why| conflict(why).0)?;
+    rehearsed.map_err(conflict)?;
     Ok((converted, [records, keys].concat()))
 }
 
 /// Restores rows by the steps of an old log, in pieces of so many bytes.
-fn restore(fsm: &mut Fsm, state: &[u8], piece_bytes: usize) -> Result<Vec<String>, String> {
+fn restore(fsm: &mut Fsm, state: &[u8], piece_bytes: usize) -> Result<Vec<String>, ArchiveError> {
     let (found, staged) = converted(state)?;
     let begun = fsm.applied().0;
     let id = || format!("restore-{begun}");
@@ -95,7 +95,7 @@ fn restore(fsm: &mut Fsm, state: &[u8], piece_bytes: usize) -> Result<Vec<String
     for step in steps {
         match carry_out(fsm, &RecordOp::Restore(step).encode()) {
             Outcome::Done { ok: true } => {}
-            other => return Err(format!("{other:?}")),
+            other => return Err(ArchiveError(format!("{other:?}"))),
         }
     }
     fsm.store().tables().check();
@@ -464,9 +464,9 @@ fn packed(state: &[u8]) -> Vec<u8> {
 }
 
 /// Meta and rows of an archive.
-fn unpacked(archive: &[u8]) -> Result<(Meta, Vec<u8>), String> {
+fn unpacked(archive: &[u8]) -> Result<(Meta, Vec<u8>), ArchiveError> {
     let mut state = Vec::new();
-    let meta = unpack(BufReader::new(archive), &mut state).map_err(|error| error.to_string())?;
+    let meta = unpack(BufReader::new(archive), &mut state)?;
     Ok((meta, state))
 }
 
@@ -580,7 +580,7 @@ fn what_is_wrong_with_an_archive_is_said_in_consuls_words() {
             "9216 unread uncompressed bytes remain",
         ),
     ] {
-        assert_eq!(unpacked(&archive).err().as_deref(), Some(why));
+        assert_eq!(unpacked(&archive).unwrap_err().0, why);
     }
 }
 

@@ -3,7 +3,9 @@
 //! Names match in any case, with or without underscores (`EnableTagOverride`, `enable_tag_override`). `null`
 //! counts as absent. A mistake is recorded and the field counts as absent, so that parsing continues.
 
-use std::{cell::RefCell, collections::BTreeMap, ops::RangeInclusive, time::Duration};
+use std::{
+    cell::RefCell, collections::BTreeMap, fmt::Display, ops::RangeInclusive, time::Duration,
+};
 
 use curia_syntax::{
     durations::parse_duration,
@@ -11,6 +13,8 @@ use curia_syntax::{
     suggest::{is_near_miss, nearest},
 };
 use serde_json::Value;
+
+use crate::registration::ID_BYTES_MAX;
 
 /// What a duration must be, for messages.
 const DURATION: &str = "a duration such as \"10s\"";
@@ -27,6 +31,23 @@ pub enum Source {
     StrictFile,
     /// The data directory. Rules that an earlier release lacked do not apply.
     Stored,
+}
+
+/// Why one field of a definition is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FieldError {
+    /// The first name is unknown, and a near miss of the second.
+    #[error("unknown field {0:?} (did you mean {1:?}?)")]
+    Misspelt(String, String),
+    /// The field at this path cannot hold this value.
+    #[error("{0} cannot be {1}")]
+    Unfit(String, Value),
+    /// The field at this path has this text, which is no duration.
+    #[error("{0}: {why}", why = duration_error(.1))]
+    Duration(String, String),
+    /// This id or name has so many bytes, which is over [`ID_BYTES_MAX`].
+    #[error("{0} of {1} bytes is too long, at most {ID_BYTES_MAX} bytes")]
+    LongName(String, usize),
 }
 
 /// What is wrong with a definition.
@@ -433,21 +454,21 @@ impl<'a> Fields<'a> {
 /// because clients send those of other releases and editions of Consul.
 ///
 /// # Errors
-/// A text that names both fields.
+/// [`FieldError::Misspelt`].
 pub fn check_spelling<'n>(
     unknown: impl Iterator<Item = &'n str>,
     absent: impl Iterator<Item = &'n str> + Clone,
-) -> Result<(), String> {
+) -> Result<(), FieldError> {
     for name in unknown {
         if let Some(meant) = absent.clone().find(|field| is_near_miss(name, field)) {
-            return Err(format!("unknown field {name:?} (did you mean {meant:?}?)"));
+            return Err(FieldError::Misspelt(name.to_owned(), meant.to_owned()));
         }
     }
     Ok(())
 }
 
 /// Consul's refusal of a body that does not fit its types.
-pub(crate) fn undecodable(why: String) -> String {
+pub(crate) fn undecodable(why: impl Display) -> String {
     format!("Request decode failed: {why}")
 }
 

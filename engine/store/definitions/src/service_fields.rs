@@ -5,13 +5,10 @@
 //! on an entire list if a single row has another. So a value that it could not decode is rejected, as
 //! in Consul, and other spellings of a field get Consul's name. Unknown fields are kept unchanged.
 
-use curia_syntax::{
-    durations::{parse_duration, print_duration},
-    go_compat::duration_error,
-};
+use curia_syntax::durations::{parse_duration, print_duration};
 use serde_json::{Map, Value};
 
-use crate::fields::check_spelling;
+use crate::fields::{FieldError, check_spelling};
 
 /// The one port that curia keeps of a service. `named` is Consul 1.22's `Ports`: each port, and whether it is the default.
 ///
@@ -132,17 +129,17 @@ const UPSTREAM: &[Field] = &[
 ];
 
 /// A service's `Connect`, or why it cannot be one.
-pub fn connect(given: &Value) -> Result<Value, String> {
+pub fn connect(given: &Value) -> Result<Value, FieldError> {
     read(given, CONNECT, "Connect")
 }
 
 /// A service's `Proxy`, likewise.
-pub fn proxy(given: &Value) -> Result<Value, String> {
+pub fn proxy(given: &Value) -> Result<Value, FieldError> {
     read(given, PROXY, "Proxy")
 }
 
 /// A check's `Definition`, likewise. Empty fields are left out: Go's client always writes all fields.
-pub fn definition(given: &Value) -> Result<Value, String> {
+pub fn definition(given: &Value) -> Result<Value, FieldError> {
     let mut definition = read(given, DEFINITION, "Definition")?;
     if let Value::Object(fields) = &mut definition {
         fields.retain(|_, value| match value {
@@ -161,7 +158,7 @@ pub fn definition(given: &Value) -> Result<Value, String> {
 ///
 /// # Errors
 /// As [`check_spelling`].
-pub fn check_definition_spelling(given: &Value) -> Result<(), String> {
+pub fn check_definition_spelling(given: &Value) -> Result<(), FieldError> {
     let members = given.as_object().into_iter().flatten();
     let names = members
         .filter(|(_, value)| !value.is_null())
@@ -176,7 +173,7 @@ pub fn check_definition_spelling(given: &Value) -> Result<(), String> {
 }
 
 /// An object with its fields in Consul's spelling.
-fn read(given: &Value, known: &[Field], path: &str) -> Result<Value, String> {
+fn read(given: &Value, known: &[Field], path: &str) -> Result<Value, FieldError> {
     let Value::Object(given) = given else {
         return Err(unfit(given, path));
     };
@@ -196,8 +193,8 @@ fn read(given: &Value, known: &[Field], path: &str) -> Result<Value, String> {
     Ok(Value::Object(fields))
 }
 
-fn unfit(value: &Value, path: &str) -> String {
-    format!("{path} cannot be {value}")
+fn unfit(value: &Value, path: &str) -> FieldError {
+    FieldError::Unfit(path.to_owned(), value.clone())
 }
 
 /// Whether a name is Consul's, in any case and with or without underscores.
@@ -214,7 +211,7 @@ fn are_texts(value: &Value) -> bool {
 }
 
 impl Holds {
-    fn read(self, value: &Value, path: &str) -> Result<Value, String> {
+    fn read(self, value: &Value, path: &str) -> Result<Value, FieldError> {
         let fits = match (self, value) {
             // As good as not there.
             (_, Value::Null) => true,
@@ -260,11 +257,11 @@ impl Holds {
 }
 
 /// A duration: a text such as `10s`, or nanoseconds.
-fn nanos(value: &Value, path: &str) -> Result<i64, String> {
+fn nanos(value: &Value, path: &str) -> Result<i64, FieldError> {
     match value {
         Value::String(text) if text.is_empty() => Ok(0),
         Value::String(text) => {
-            parse_duration(text).ok_or_else(|| format!("{path}: {}", duration_error(text)))
+            parse_duration(text).ok_or_else(|| FieldError::Duration(path.to_owned(), text.clone()))
         }
         _ => {
             let given = value.as_i64();
@@ -336,7 +333,7 @@ mod tests {
                 "Definition.Interval: time: invalid duration \"soon\"",
             ),
         ] {
-            assert_eq!(definition(&given), Err(why.to_owned()));
+            assert_eq!(definition(&given).unwrap_err().to_string(), why);
         }
         for given in [
             json!([]),

@@ -11,7 +11,10 @@ use curia_state::{
 use serde::{Deserialize, Serialize};
 use wire::Index;
 
-use crate::command::{Described, Properties, Sender, growth::Growth};
+use crate::{
+    Refusal,
+    command::{Described, Properties, Sender, growth::Growth},
+};
 
 /// A command that sets the autopilot configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +47,7 @@ pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,
     request: &AutopilotRequest,
-) -> Result<bool, String> {
+) -> Result<bool, Refusal> {
     let held = get(txn.tables()).map(|held| (held.create_index, held.modify_index));
     let (create_index, modify_index) = held.unwrap_or((index.0, 0));
     if request.cas && request.config.modify_index != modify_index {
@@ -55,9 +58,8 @@ pub(crate) fn apply(
         modify_index: index.0,
         ..request.config.clone()
     };
-    let row = RecordRow::new(config).map_err(|error| error.to_string())?;
-    txn.put::<AutopilotConfigs>(row)
-        .map_err(|error| error.to_string())?;
+    let row = RecordRow::new(config)?;
+    txn.put::<AutopilotConfigs>(row)?;
     txn.touch::<AutopilotConfigs>(index);
     Ok(true)
 }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
+    Refusal,
     command::{
         Described, Properties, Sender,
         growth::Growth,
@@ -76,10 +77,10 @@ pub(crate) fn apply(
     txn: &mut Txn<'_>,
     index: Index,
     request: &ConfigRequest,
-) -> Result<bool, String> {
+) -> Result<bool, Refusal> {
     let entry = &request.entry;
     if entry.kind.is_empty() || entry.name.is_empty() {
-        return Err("a config entry needs both a kind and a name".to_owned());
+        return Err("a config entry needs both a kind and a name".into());
     }
     let held = get(txn.tables(), &entry.kind, &entry.name).cloned();
     let modified = held.as_ref().map_or(Index(0), |held| held.modify_index());
@@ -106,9 +107,8 @@ pub(crate) fn apply(
                 modify_index: index.0,
                 ..entry.clone()
             };
-            let row = RecordRow::new(entry).map_err(|error| error.to_string())?;
-            txn.put::<ConfigEntries>(row)
-                .map_err(|error| error.to_string())?;
+            let row = RecordRow::new(entry)?;
+            txn.put::<ConfigEntries>(row)?;
             txn.touch::<ConfigEntries>(index);
         }
     }

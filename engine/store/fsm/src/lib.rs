@@ -34,6 +34,7 @@ pub mod login;
 mod lookahead;
 pub mod migration;
 mod observers;
+mod passed_on;
 pub mod prefix_part;
 pub mod queries;
 pub mod records;
@@ -69,7 +70,10 @@ pub use digests::INTERVAL as DIGEST_INTERVAL;
 use lookahead::{Decoded, Lookahead};
 use observers::{CHANGES_KEPT_MAX, Observers, Watched};
 pub use refusal::Refusal;
-use restore::piecewise::{self, Staged};
+use restore::{
+    RestoreError,
+    piecewise::{self, Staged},
+};
 pub use txn::{Row as TxnRow, TxnOutcome, read_only};
 use wire::{Command, Index, Term, WireError};
 
@@ -387,7 +391,7 @@ impl Fsm {
     }
 
     /// Adds the staged tables of a Raft snapshot. Fails if they do not match the restore that the state names.
-    pub fn with_staged(mut self, staged: Tables) -> Result<Self, String> {
+    pub fn with_staged(mut self, staged: Tables) -> Result<Self, RestoreError> {
         self.staged = Staged::resume(self.store.tables(), staged)?;
         Ok(self)
     }

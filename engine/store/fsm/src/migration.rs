@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
-    Feature, Outcome,
+    Feature, Outcome, Refusal,
     command::{self, Described, Properties, Sender, growth::Growth, need::Need},
     restore::piecewise::{self, Staged, StagedStep},
     system::{MigrationAttempt, MigrationStandby, SystemRow},
@@ -172,7 +172,8 @@ impl MigrationStep {
             _ if last.phase == Phase::Switched => Err(format!(
                 "this cluster has taken over from Consul in attempt {}",
                 last.number
-            )),
+            )
+            .into()),
             Self::Report(report) => list(txn, &last, &report, index),
             Self::Remove(_) if last.phase == Phase::Open && !last.is_rehearsal => Err(busy(&last)),
             Self::Remove(node) => Ok(txn.remove_system(MigrationStandby(&node))),
@@ -184,7 +185,7 @@ impl MigrationStep {
                 servers,
             } => {
                 if let Err(why) = may_switch(txn.tables(), &last, number, &servers) {
-                    return Outcome::Refused(why.into());
+                    return Outcome::Refused(why);
                 }
                 let step = StagedStep::Switch {
                     id,
@@ -199,10 +200,7 @@ impl MigrationStep {
                 return outcome;
             }
         };
-        applied.map_or_else(
-            |why| Outcome::Refused(why.into()),
-            |ok| Outcome::Done { ok },
-        )
+        applied.map_or_else(Outcome::Refused, |ok| Outcome::Done { ok })
     }
 }
 
@@ -219,14 +217,15 @@ fn abort(txn: &mut Txn<'_>, index: Index) -> bool {
     last.phase == Phase::Open
 }
 
-fn busy(open: &Attempt) -> String {
+fn busy(open: &Attempt) -> Refusal {
     format!(
         "attempt {} is under way; wait for its end, which takes at most {} ms",
         open.number, open.timeout_ms
     )
+    .into()
 }
 
-fn list(txn: &mut Txn<'_>, last: &Attempt, report: &Report, index: Index) -> Result<bool, String> {
+fn list(txn: &mut Txn<'_>, last: &Attempt, report: &Report, index: Index) -> Result<bool, Refusal> {
     let texts = [
         &report.node,
         &report.node_id,
@@ -236,7 +235,8 @@ fn list(txn: &mut Txn<'_>, last: &Attempt, report: &Report, index: Index) -> Res
     if report.node.is_empty() || texts.iter().map(|it| it.len()).sum::<usize>() > REPORT_BYTES_MAX {
         return Err(format!(
             "a standby's report must name its node, and have at most {REPORT_BYTES_MAX} bytes"
-        ));
+        )
+        .into());
     }
     let row = MigrationStandby(&report.node);
     let before = txn.tables().system(row);
@@ -246,10 +246,11 @@ fn list(txn: &mut Txn<'_>, last: &Attempt, report: &Report, index: Index) -> Res
         if listed >= STANDBYS_MAX {
             return Err(format!(
                 "{STANDBYS_MAX} standbys are listed, which is the limit; remove those that are gone"
-            ));
+            )
+            .into());
         }
     }
-    (txn.try_set_system(row, report, index)).map_err(|error| error.to_string())?;
+    txn.try_set_system(row, report, index)?;
     // Such a standby may have passed on a write after the archive was taken.
     if before.is_none_or(|it| it.confirms(last.number) && it != *report) {
         abort(txn, index);
@@ -263,7 +264,7 @@ fn open(
     next: Attempt,
     servers: &[String],
     index: Index,
-) -> Result<bool, String> {
+) -> Result<bool, Refusal> {
     if last.phase == Phase::Open && !last.is_rehearsal {
         return Err(busy(last));
     }
@@ -271,7 +272,8 @@ fn open(
         return Err(format!(
             "the last attempt is {}, so {} is not the next; another command may be running",
             last.number, next.number
-        ));
+        )
+        .into());
     }
     is_unused(txn.tables(), servers)?;
     decide(txn, next, Phase::Open, index);
@@ -283,9 +285,9 @@ fn may_switch(
     last: &Attempt,
     number: u64,
     servers: &[String],
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     if (last.number, last.phase, last.is_rehearsal) != (number, Phase::Open, false) {
-        return Err(format!("attempt {number} is not open"));
+        return Err(format!("attempt {number} is not open").into());
     }
     let mut missing = None;
     each_standby(tables, |row| {
@@ -295,13 +297,13 @@ fn may_switch(
         }
     });
     match missing {
-        Some(node) => Err(format!("the standby {node:?} has not confirmed")),
+        Some(node) => Err(format!("the standby {node:?} has not confirmed").into()),
         None => is_unused(tables, servers),
     }
 }
 
 /// Refuses a state that applications have written to, because a switch would discard their data.
-fn is_unused(tables: &Tables, servers: &[String]) -> Result<(), String> {
+fn is_unused(tables: &Tables, servers: &[String]) -> Result<(), Refusal> {
     let (mut nodes, mut has_other_node) = (tables.nodes.view().cursor(), false);
     while !has_other_node
         && nodes.scan(|node| {
@@ -318,7 +320,7 @@ fn is_unused(tables: &Tables, servers: &[String]) -> Result<(), String> {
     match kinds.iter().find(|(_, is_there)| *is_there) {
         Some((kind, _)) => Err(format!(
             "curia's cluster has {kind}, which a switch would discard; delete them, or start a new cluster"
-        )),
+        ).into()),
         None => Ok(()),
     }
 }

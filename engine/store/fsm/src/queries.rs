@@ -132,24 +132,23 @@ pub(crate) fn apply(
         modify_index: index.0,
         ..query.clone()
     };
-    let row = RecordRow::new(query).map_err(|error| error.to_string())?;
-    txn.put::<PreparedQueries>(row)
-        .map_err(|error| error.to_string())?;
+    let row = RecordRow::new(query)?;
+    txn.put::<PreparedQueries>(row)?;
     txn.touch::<PreparedQueries>(index);
     Ok(true)
 }
 
 /// Checks that a query's id is valid, and its name is available.
-fn check(tables: &Tables, query: &PreparedQuery) -> Result<(), String> {
+fn check(tables: &Tables, query: &PreparedQuery) -> Result<(), Refusal> {
     let name = &query.name;
     if Uuid::parse(&query.id).is_none() {
-        return Err(format!("Missing or bad query ID: '{}'", query.id));
+        return Err(format!("Missing or bad query ID: '{}'", query.id).into());
     }
     if name.len() > QUERY_NAME_BYTES_MAX {
         let length = name.len();
-        return Err(format!(
-            "name of {length} bytes is over the limit of {QUERY_NAME_BYTES_MAX}"
-        ));
+        return Err(
+            format!("name of {length} bytes is over the limit of {QUERY_NAME_BYTES_MAX}").into(),
+        );
     }
     let queries = &tables.prepared_queries;
     let other = match (name.is_empty(), query.is_template()) {
@@ -160,12 +159,12 @@ fn check(tables: &Tables, query: &PreparedQuery) -> Result<(), String> {
     let other = other.expect("the query fits its index");
     if other.is_some_and(|other| other.id != query.id) {
         return Err(match name.is_empty() {
-            true => "a query template with an empty name already exists".to_owned(),
-            false => format!("name '{name}' aliases an existing query name"),
+            true => "a query template with an empty name already exists".into(),
+            false => format!("name '{name}' aliases an existing query name").into(),
         });
     }
     if by_id(tables, name).is_some() {
-        return Err(format!("name '{name}' aliases an existing query ID"));
+        return Err(format!("name '{name}' aliases an existing query ID").into());
     }
     Ok(())
 }
@@ -191,11 +190,10 @@ mod tests {
         }
     }
 
-    fn run(store: &mut Store, op: QueryVerb, query: PreparedQuery) -> Result<bool, String> {
+    fn run(store: &mut Store, op: QueryVerb, query: PreparedQuery) -> Result<bool, Refusal> {
         let index = Index(store.tables().max_index(&["prepared-queries"]).0 + 1);
         let mut txn = store.begin();
-        let done = apply(&mut txn, index, &QueryRequest { op, query })
-            .map_err(|refusal| refusal.to_string());
+        let done = apply(&mut txn, index, &QueryRequest { op, query });
         match done.is_ok() {
             true => txn.commit(),
             false => drop(txn),
@@ -232,21 +230,23 @@ mod tests {
         run(&mut store, QueryVerb::Create, query(1, "web", false)).unwrap();
         let taken = "name 'WEB' aliases an existing query name";
         let again = run(&mut store, QueryVerb::Create, query(2, "WEB", false));
-        assert_eq!(again, Err(taken.to_owned()));
+        assert_eq!(again, Err(taken.into()));
         let id = Uuid([1; 16]).to_string();
         let aliased = run(&mut store, QueryVerb::Create, query(2, &id, false));
         assert_eq!(
             aliased,
-            Err(format!("name '{id}' aliases an existing query ID"))
+            Err(format!("name '{id}' aliases an existing query ID").into())
         );
         let mut bound = query(2, "other", false);
         bound.session = "gone".into();
         assert_eq!(
             run(&mut store, QueryVerb::Create, bound),
-            Err("invalid session \"gone\"".to_owned())
+            Err(Refusal::InvalidSession("\"gone\"".into()))
         );
         for op in [QueryVerb::Update, QueryVerb::Delete] {
-            let why = run(&mut store, op, query(9, "x", false)).unwrap_err();
+            let why = run(&mut store, op, query(9, "x", false))
+                .unwrap_err()
+                .to_string();
             assert!(
                 why.starts_with("Cannot modify non-existent prepared query: "),
                 "{why}"
@@ -278,7 +278,7 @@ mod tests {
         run(&mut store, QueryVerb::Create, query(1, "", true)).unwrap();
         let again = run(&mut store, QueryVerb::Create, query(2, "", true));
         let why = "a query template with an empty name already exists";
-        assert_eq!(again, Err(why.to_owned()));
+        assert_eq!(again, Err(why.into()));
         run(&mut store, QueryVerb::Create, query(3, "", false)).unwrap();
         let mut changed = query(1, "", true);
         changed.body = JsonText::parse("{}").unwrap();
@@ -297,7 +297,7 @@ mod tests {
         );
         assert_eq!(
             why,
-            Err("name of 1025 bytes is over the limit of 1024".to_owned())
+            Err("name of 1025 bytes is over the limit of 1024".into())
         );
         let found = resolve(store.tables(), &format!("{longest}{longest}"));
         assert_eq!(

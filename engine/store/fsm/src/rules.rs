@@ -15,7 +15,7 @@ use crate::{
     acl,
     catalog::{
         self,
-        validate::{self, MetaCheck, StatusCheck},
+        validate::{self, InvalidRequest, MetaCheck, StatusCheck},
     },
     legacy::{
         self, level_1,
@@ -111,9 +111,9 @@ pub(crate) fn status_check(txn: &Txn<'_>) -> StatusCheck {
         true => validate::any_status,
         false => |status| match status {
             "passing" | "warning" | "critical" => Ok(()),
-            other => Err(format!(
+            other => Err(InvalidRequest(format!(
                 "Invalid check status {other:?}: must be passing, warning or critical"
-            )),
+            ))),
         },
     }
 }

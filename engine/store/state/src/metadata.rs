@@ -14,6 +14,17 @@ pub const META_VALUE_BYTES_MAX: usize = 512;
 /// The prefix of the keys that an agent refuses. The catalog accepts them, because servers register such keys.
 pub const RESERVED_PREFIX: &str = "consul-";
 
+/// Why metadata is invalid. The texts are Consul's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MetadataError {
+    /// The object of this kind has over [`META_PAIRS_MAX`] pairs.
+    #[error("{0} metadata cannot contain more than {META_PAIRS_MAX} key/value pairs")]
+    TooManyPairs(String),
+    /// The pair of this key and value is invalid.
+    #[error("Couldn't load metadata pair ('{0}', '{1}'): {2}")]
+    Pair(String, String, PairError),
+}
+
 /// Why a pair is invalid. The texts are Consul's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PairError {
@@ -76,15 +87,13 @@ pub fn check(
     of: &str,
     pairs: &BTreeMap<String, String>,
     reserved: ReservedKeys,
-) -> Result<(), String> {
+) -> Result<(), MetadataError> {
     if pairs.len() > META_PAIRS_MAX {
-        return Err(format!(
-            "{of} metadata cannot contain more than {META_PAIRS_MAX} key/value pairs"
-        ));
+        return Err(MetadataError::TooManyPairs(of.to_owned()));
     }
     for (key, value) in pairs {
         check_pair(key, value, reserved)
-            .map_err(|why| format!("Couldn't load metadata pair ('{key}', '{value}'): {why}"))?;
+            .map_err(|why| MetadataError::Pair(key.clone(), value.clone(), why))?;
     }
     Ok(())
 }

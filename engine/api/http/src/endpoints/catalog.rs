@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use curia_definitions::{registration::COPIED_BYTES_MAX, service_fields};
+use curia_definitions::{fields::FieldError, registration::COPIED_BYTES_MAX, service_fields};
 use curia_fsm::{
     catalog,
     catalog::{CATALOG_NAME_BYTES_MAX, DeregisterRequest, RegisterRequest},
@@ -251,7 +251,7 @@ fn has_long_name(request: &RegisterRequest) -> bool {
 
 /// Whether a registration may be proposed.
 pub(crate) fn check_registration(request: &RegisterRequest) -> Result<(), String> {
-    catalog::check(request)?;
+    catalog::check(request).map_err(|why| why.to_string())?;
     let mut service = request.service.iter();
     service.try_for_each(|service| check_reserved_meta(&request.node, service))
 }
@@ -395,7 +395,7 @@ pub(crate) fn stored_meta(
 ) -> Result<BTreeMap<String, String>, String> {
     if locality::is_in(&meta) {
         // The reserved keys are invalid, but the state machine would accept them.
-        catalog::check_meta(of, &meta)?;
+        catalog::check_meta(of, &meta).map_err(|why| why.to_string())?;
     }
     if let Some(LocalityBody { region, zone }) = given {
         locality::set(&mut meta, Locality { region, zone });
@@ -463,7 +463,7 @@ fn definition<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Value
 /// A field that is stored as JSON; `None` if it is empty.
 fn part<'de, D: Deserializer<'de>>(
     deserializer: D,
-    read: fn(&Value) -> Result<Value, String>,
+    read: fn(&Value) -> Result<Value, FieldError>,
 ) -> Result<Option<Value>, D::Error> {
     let given = Option::<Value>::deserialize(deserializer)?;
     let part = given.as_ref().map(read).transpose();

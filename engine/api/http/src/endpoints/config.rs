@@ -139,7 +139,7 @@ fn cas<G: Gateway>(call: &Call<'_, G>) -> Result<Option<u64>, HttpError> {
 }
 
 fn known(kind: &str) -> Result<(), HttpError> {
-    config_entry::kind(kind).map_err(HttpError::bad)?;
+    config_entry::kind(kind).map_err(|why| HttpError::bad(why.to_string()))?;
     Ok(())
 }
 

@@ -314,6 +314,7 @@ impl SnapshotLoader {
         }
         let store = Store::with_tables(live);
         let fsm = Fsm::from_parts(store, meta.index, meta.term, meta.feature_level);
-        Ok((fsm.with_staged(staged).map_err(malformed)?, meta))
+        let fsm = fsm.with_staged(staged);
+        Ok((fsm.map_err(|why| malformed(why.to_string()))?, meta))
     }
 }

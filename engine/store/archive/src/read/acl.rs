@@ -8,7 +8,7 @@ use curia_state::{
 };
 use wire::Index;
 
-use super::Found;
+use super::{Found, InvalidRow};
 use crate::{
     consul,
     convert::{node_identities, policy_links, service_identities, templated_policies},
@@ -20,7 +20,7 @@ use crate::{
 pub(super) const BOOTSTRAPPED: &str = "acl-token-bootstrap";
 
 impl Found {
-    pub(super) fn bootstrapped(&mut self, index: u64) -> Result<(), String> {
+    pub(super) fn bootstrapped(&mut self, index: u64) -> Result<(), InvalidRow> {
         self.row::<Indexes>(&IndexRow::new(BOOTSTRAPPED.as_bytes(), Index(index)))
     }
 
@@ -33,7 +33,7 @@ impl Found {
             .add_if(given.iter().any(is_invalid), Loss::InvalidTemplate(kind));
     }
 
-    pub(super) fn token(&mut self, given: consul::Token) -> Result<(), String> {
+    pub(super) fn token(&mut self, given: consul::Token) -> Result<(), InvalidRow> {
         if !given.rules.is_empty() {
             // Without its rules it could be allowed what they deny.
             self.losses.add(Loss::LegacyToken);
@@ -69,7 +69,7 @@ impl Found {
         self.record::<AclTokens, _>(token)
     }
 
-    pub(super) fn policy(&mut self, given: consul::Policy) -> Result<(), String> {
+    pub(super) fn policy(&mut self, given: consul::Policy) -> Result<(), InvalidRow> {
         let is_scoped = self.is_from_enterprise && enterprise::has_scoped_rules(&given);
         self.losses.add_if(is_scoped, Loss::ScopedRules);
         if let Err(why) = Rules::parse_stored(&given.rules) {
@@ -87,7 +87,7 @@ impl Found {
         })
     }
 
-    pub(super) fn role(&mut self, given: consul::Role) -> Result<(), String> {
+    pub(super) fn role(&mut self, given: consul::Role) -> Result<(), InvalidRow> {
         self.count_templated("ACL roles", &given.templated_policies);
         self.record::<AclRoles, _>(AclRole {
             id: given.id,

@@ -9,7 +9,7 @@ use curia_state::{
     schema::{Checks, Coordinates, Nodes, Services},
 };
 
-use super::{Found, found::digest};
+use super::{Found, InvalidRow, found::digest};
 use crate::{
     consul,
     convert::{check_of, fits, service_of},
@@ -23,7 +23,7 @@ fn locate(meta: &mut BTreeMap<String, String>, given: Option<consul::Locality>) 
 }
 
 impl Found {
-    pub(super) fn register(&mut self, mut given: consul::Register) -> Result<(), String> {
+    pub(super) fn register(&mut self, mut given: consul::Register) -> Result<(), InvalidRow> {
         if !given.peer_name.is_empty() {
             self.losses.add(Loss::FromPeer);
             return Ok(());
@@ -38,7 +38,7 @@ impl Found {
         check.map_or(Ok(()), |check| self.check(&node, check))
     }
 
-    fn node(&mut self, mut given: consul::Register) -> Result<(), String> {
+    fn node(&mut self, mut given: consul::Register) -> Result<(), InvalidRow> {
         locate(&mut given.node_meta, given.locality.take());
         let name = given.node.clone();
         let node = RecordRow::new(Node {
@@ -58,7 +58,7 @@ impl Found {
         Ok(())
     }
 
-    fn service(&mut self, node: &str, mut given: consul::Service) -> Result<(), String> {
+    fn service(&mut self, node: &str, mut given: consul::Service) -> Result<(), InvalidRow> {
         self.uses_mesh |= !given.kind.is_empty() || given.connect["Native"] == true;
         if self.is_skipped::<Nodes>(&[node]) {
             self.losses.add(Loss::Dependent("services"));
@@ -78,7 +78,7 @@ impl Found {
         Ok(())
     }
 
-    fn check(&mut self, node: &str, given: consul::Check) -> Result<(), String> {
+    fn check(&mut self, node: &str, given: consul::Check) -> Result<(), InvalidRow> {
         let id = given.check_id.clone();
         if self.is_skipped::<Nodes>(&[node])
             || self.is_skipped::<Services>(&[node, &given.service_id])
@@ -101,7 +101,7 @@ impl Found {
         Ok(())
     }
 
-    pub(super) fn coordinate(&mut self, given: consul::Coordinate) -> Result<(), String> {
+    pub(super) fn coordinate(&mut self, given: consul::Coordinate) -> Result<(), InvalidRow> {
         let place = &given.coord;
         let others = [place.error, place.adjustment, place.height];
         let is_number = |number: &f64| number.is_finite();

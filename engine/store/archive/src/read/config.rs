@@ -8,11 +8,11 @@ use rmp_serde::Deserializer;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::Found;
+use super::{Found, InvalidRow};
 use crate::{consul, shapes, values::Counted};
 
 impl Found {
-    pub(super) fn autopilot(&mut self, given: consul::Autopilot) -> Result<(), String> {
+    pub(super) fn autopilot(&mut self, given: consul::Autopilot) -> Result<(), InvalidRow> {
         let [last_contact_threshold, server_stabilization_time] = [
             given.last_contact_threshold,
             given.server_stabilization_time,
@@ -33,13 +33,17 @@ impl Found {
     }
 
     /// Its kind, and then the request that would write it.
-    pub(super) fn entry(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn entry(&mut self, bytes: &[u8]) -> Result<(), InvalidRow> {
         let mut value = Deserializer::new(Counted::new(bytes));
-        let kind = String::deserialize(&mut value).map_err(|error| error.to_string())?;
+        let kind = String::deserialize(&mut value)
+            .map_err(|error| InvalidRow::Malformed(error.to_string()))?;
         let request = consul::ConfigRequest::deserialize(&mut value);
-        let request = request.map_err(|error| format!("{kind:?}: {error}"))?;
+        let request =
+            request.map_err(|error| InvalidRow::Malformed(format!("{kind:?}: {error}")))?;
         let Value::Object(mut fields) = request.entry.0 else {
-            return Err(format!("{kind:?}: the config entry is missing"));
+            return Err(InvalidRow::Malformed(format!(
+                "{kind:?}: the config entry is missing"
+            )));
         };
         let [create_index, modify_index] = ["CreateIndex", "ModifyIndex"]
             .map(|name| fields.remove(name).and_then(|it| it.as_u64()).unwrap_or(0));

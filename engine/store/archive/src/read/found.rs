@@ -9,7 +9,7 @@ use curia_state::{
 };
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{ConvertError, Found, Held};
+use super::{ConvertError, Found, Held, InvalidRow};
 use crate::losses::Loss;
 
 /// The memory that a conversion needs for a record beside its staged form, bytes: its key, and a share of the map.
@@ -25,9 +25,8 @@ pub(super) fn digest<D: TableDef>(names: &[&str]) -> (u16, u128) {
 }
 
 impl Found {
-    pub(super) fn row<D: TableDef>(&mut self, row: &D::Row) -> Result<(), String> {
-        let fits = D::primary().keys_of(row, &mut Default::default());
-        fits.map_err(|error| error.to_string())?;
+    pub(super) fn row<D: TableDef>(&mut self, row: &D::Row) -> Result<(), InvalidRow> {
+        D::primary().keys_of(row, &mut Default::default())?;
         self.last_index = self.last_index.max(row.stamp());
         let mut staged = Vec::new();
         stage::<D>(row, &mut staged);
@@ -49,12 +48,12 @@ impl Found {
         may_hold(held).then_some(()).ok_or(ConvertError::NoMemory)
     }
 
-    pub(super) fn record<D, T>(&mut self, record: T) -> Result<(), String>
+    pub(super) fn record<D, T>(&mut self, record: T) -> Result<(), InvalidRow>
     where
         D: TableDef<Row = RecordRow<T>>,
         T: Record,
     {
-        let row = RecordRow::new(record).map_err(|error| error.to_string())?;
+        let row = RecordRow::new(record)?;
         self.row::<D>(&row)
     }
 
@@ -63,7 +62,7 @@ impl Found {
         &mut self,
         kind: &'static str,
         row: Option<D::Row>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, InvalidRow> {
         match &row {
             Some(row) => self.row::<D>(row)?,
             None => self.losses.add(Loss::OverLimit(kind)),

@@ -9,7 +9,7 @@ use curia_state::{
 };
 use wire::{Index, KvRowRef, limits};
 
-use super::Found;
+use super::{Found, InvalidRow};
 use crate::consul;
 
 /// What to do about a key that curia cannot hold.
@@ -19,14 +19,14 @@ const SHOWN_KEY_CHARS_MAX: usize = 64;
 
 impl Found {
     /// Sets `last_key`, and `row` to its staged form, with that of its TTL.
-    pub(super) fn key(&mut self, given: consul::Key) -> Result<(), String> {
+    pub(super) fn key(&mut self, given: consul::Key) -> Result<(), InvalidRow> {
         let (key, value, session) = (&given.key[..], &given.value[..], &given.session[..]);
         let shown = || String::from_utf8_lossy(key).into_owned();
         if key.is_empty() {
-            return Err("a key of 0 bytes".to_owned());
+            return Err(InvalidRow::Malformed("a key of 0 bytes".to_owned()));
         }
         if key.len() > limits::KEY_BYTES_MAX {
-            return Err(format!(
+            return Err(InvalidRow::Malformed(format!(
                 "a key of {} bytes (limit: {} bytes) begins with {:?}; {REMEDY}",
                 key.len(),
                 limits::KEY_BYTES_MAX,
@@ -34,20 +34,26 @@ impl Found {
                     .chars()
                     .take(SHOWN_KEY_CHARS_MAX)
                     .collect::<String>()
-            ));
+            )));
         }
         if key <= &self.last_key[..] {
-            return Err(format!("key {:?} is out of order", shown()));
+            return Err(InvalidRow::Malformed(format!(
+                "key {:?} is out of order",
+                shown()
+            )));
         }
         if session.len() > SESSION_BYTES_MAX {
-            return Err(format!("key {:?}: its session id is too long", shown()));
+            return Err(InvalidRow::Malformed(format!(
+                "key {:?}: its session id is too long",
+                shown()
+            )));
         }
         let ttl_ms = given.curia_ttl_ms;
         if ttl_ms > limits::KEY_TTL_MS_MAX || ttl_ms > 0 && !session.is_empty() {
-            return Err(format!(
+            return Err(InvalidRow::Malformed(format!(
                 "key {:?}: its TTL is over 365 days, or it is also locked",
                 shown()
-            ));
+            )));
         }
         let row = KvRowRef {
             key,
@@ -64,12 +70,12 @@ impl Found {
         // No longer than a write could have made it: it has to fit into a Raft snapshot, and into an
         // entry.
         if self.row.len() > limits::COMMAND_BYTES_MAX {
-            return Err(format!(
+            return Err(InvalidRow::Malformed(format!(
                 "key {:?}: its value of {} bytes is too long (limit: about {} bytes); {REMEDY}",
                 shown(),
                 value.len(),
                 limits::COMMAND_BYTES_MAX - key.len()
-            ));
+            )));
         }
         if ttl_ms > 0 {
             stage::<PendingTtls>(&PendingTtl::new(row, Index(0), ttl_ms), &mut self.row);

@@ -9,19 +9,24 @@ use curia_state::{
 use curia_syntax::durations::parse_duration;
 use wire::limits;
 
-use super::{Found, found::digest};
+use super::{Found, InvalidRow, found::digest};
 use crate::{consul, losses::Loss};
 
 impl Found {
-    pub(super) fn session(&mut self, given: consul::Session) -> Result<(), String> {
+    pub(super) fn session(&mut self, given: consul::Session) -> Result<(), InvalidRow> {
         if given.id.len() > limits::SESSION_BYTES_MAX {
-            return Err(format!("session id {:?} is too long", given.id));
+            return Err(InvalidRow::Malformed(format!(
+                "session id {:?} is too long",
+                given.id
+            )));
         }
         let ttl_ns = match &*given.ttl {
             "" => 0,
             ttl => parse_duration(ttl)
                 .and_then(|ns| u64::try_from(ns).ok())
-                .ok_or_else(|| format!("session {:?}: invalid TTL {ttl:?}", given.id))?,
+                .ok_or_else(|| {
+                    InvalidRow::Malformed(format!("session {:?}: invalid TTL {ttl:?}", given.id))
+                })?,
         };
         let ttl_ms = ttl_ns.div_ceil(1_000_000);
         let service_checks = given.service_checks.into_iter();
@@ -74,7 +79,7 @@ impl Found {
         &mut self,
         given: &Definition,
         indexes: &consul::RaftIndex,
-    ) -> Result<(), String> {
+    ) -> Result<(), InvalidRow> {
         if self.is_skipped::<Sessions>(&[&given.session]) {
             self.losses.add(Loss::Dependent("prepared queries"));
             return Ok(());

@@ -16,7 +16,7 @@ fn consuls_state() -> Vec<u8> {
     unpacked(ARCHIVE).expect("a whole archive").1
 }
 
-fn restored(state: &[u8]) -> Result<(Fsm, Vec<String>), String> {
+fn restored(state: &[u8]) -> Result<(Fsm, Vec<String>), ArchiveError> {
     let mut fsm = Fsm::new();
     let notes = restore(&mut fsm, state, PIECE_BYTES)?;
     Ok((fsm, notes))
@@ -233,7 +233,7 @@ fn other_namespaces_and_default_policies_are_refused() {
         (consul::NAMESPACE, b"", "no message with a name"),
     ] {
         let state = enterprise_state(kind, message, b"");
-        let error = restored(&state).map(drop).unwrap_err();
+        let error = restored(&state).map(drop).unwrap_err().0;
         assert!(error.contains(why), "{error}");
         assert_eq!(count_keys(&state), Err(ArchiveError(error)));
     }

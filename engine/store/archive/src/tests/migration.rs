@@ -243,7 +243,9 @@ fn a_key_over_a_limit_is_refused_with_its_name() {
     let key = "k".repeat(limits::KEY_BYTES_MAX + 1);
     let value = "v".repeat(limits::COMMAND_BYTES_MAX);
     for row in [json!({"Key": key}), json!({"Key": "kkk", "Value": value})] {
-        let why = restore(&mut Fsm::new(), &state_of(&[(KVS, row)]), PIECE_BYTES).unwrap_err();
+        let why = restore(&mut Fsm::new(), &state_of(&[(KVS, row)]), PIECE_BYTES)
+            .unwrap_err()
+            .0;
         assert!(
             why.contains("\"kkk") && why.contains("delete it in Consul"),
             "{why}"

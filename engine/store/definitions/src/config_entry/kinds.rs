@@ -6,6 +6,8 @@
 use Holds::{Anything, Flag, Fraction, List, Means, Named, Nanos, Number, Object, Span, Text};
 use curia_syntax::{go_compat::quote, suggest::nearest};
 
+use super::EntryError;
+
 /// What a field holds.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Holds {
@@ -87,14 +89,14 @@ pub(super) const KINDS: &[Kind] = &[
 ];
 
 /// The kind of this name, or that there is none.
-pub fn kind(name: &str) -> Result<&'static Kind, String> {
+pub fn kind(name: &str) -> Result<&'static Kind, EntryError> {
     let found = KINDS.iter().find(|kind| kind.name == name);
     found.ok_or_else(|| {
         let hint = match nearest(name, KINDS.iter().map(|kind| kind.name)) {
             Some(known) => format!(" (did you mean {}?)", quote(known)),
             None => String::new(),
         };
-        format!("invalid config entry kind: {name}{hint}")
+        EntryError::Unreadable(format!("invalid config entry kind: {name}{hint}"))
     })
 }
 
@@ -684,10 +686,10 @@ mod tests {
         assert_eq!(kind("mesh").map(|kind| kind.name), Ok("mesh"));
         assert_eq!(
             kind("service-default").map(|kind| kind.name),
-            Err(
+            Err(EntryError::Unreadable(
                 "invalid config entry kind: service-default (did you mean \"service-defaults\"?)"
                     .into()
-            )
+            ))
         );
     }
 }

@@ -52,7 +52,7 @@ pub fn read(mut given: Map<String, Value>) -> Result<ConfigEntry, EntryError> {
         Some(_) => return unreadable("Kind value in payload is not a string"),
         None => return unreadable("Payload does not contain a kind/Kind key at the top level"),
     };
-    let known = kinds::kind(&kind).map_err(EntryError::Unreadable)?;
+    let known = kinds::kind(&kind)?;
     // The cluster sets these fields. A client that writes back an entry that it has read includes them.
     for own in ["CreateIndex", "ModifyIndex", "Hash"] {
         given.retain(|name, _| !is_spelling(name, own));
@@ -62,7 +62,7 @@ pub fn read(mut given: Map<String, Value>) -> Result<ConfigEntry, EntryError> {
     let name = slips.value(Holds::Text, name, "Name");
     let mut fields = slips.object(known.fields, given, "");
     if known.complete {
-        slips.none().map_err(EntryError::Unreadable)?;
+        slips.none()?;
     }
     let name = match (known.only, name.as_str().unwrap_or_default()) {
         // This name is a partition's, and gets no default.
@@ -150,20 +150,20 @@ impl Errors {
 }
 
 impl Slips {
-    fn none(self) -> Result<(), String> {
+    fn none(self) -> Result<(), EntryError> {
         let unfit = self.unfit.count;
         let unknown = self.unknown.count;
         let plural = if unknown == 1 { "" } else { "s" };
         match (unfit, unknown) {
             (0, 0) => Ok(()),
-            (0, _) => Err(format!(
+            (0, _) => Err(EntryError::Unreadable(format!(
                 "{unknown} error{plural} occurred:\n\t* {}",
                 self.unknown.texts.join("\n\t* ")
-            )),
-            _ => Err(format!(
+            ))),
+            _ => Err(EntryError::Unreadable(format!(
                 "{unfit} error(s) decoding:\n\n* {}",
                 self.unfit.texts.join("\n* ")
-            )),
+            ))),
         }
     }
 
@@ -244,7 +244,7 @@ impl Slips {
                 Value::Array(items.collect())
             }
             (holds, given) => scalar_value(holds, &given, path).unwrap_or_else(|why| {
-                self.unfit.add(|| why);
+                self.unfit.add(|| why.to_string());
                 given
             }),
         }
@@ -288,8 +288,10 @@ fn unknown(known: &[Field], name: &str, path: &str) -> String {
 }
 
 /// A value that is neither list nor object, or why the field cannot hold it.
-fn scalar_value(holds: Holds, given: &Value, path: &str) -> Result<Value, String> {
-    let unread = |wanted: &str, why: &str| format!("cannot parse '{path}' as {wanted}: {why}");
+fn scalar_value(holds: Holds, given: &Value, path: &str) -> Result<Value, EntryError> {
+    let unread = |wanted: &str, why: &str| {
+        EntryError::Unreadable(format!("cannot parse '{path}' as {wanted}: {why}"))
+    };
     let syntax = |text: &str| format!("parsing {}: invalid syntax", quote(text));
     let wanted = match (holds, given) {
         (Holds::Text, Value::String(_))
@@ -322,7 +324,7 @@ fn scalar_value(holds: Holds, given: &Value, path: &str) -> Result<Value, String
         }
         (Holds::Span | Holds::Nanos, Value::String(text)) => {
             let why = || format!("error decoding '{path}': {}", duration_error(text));
-            let nanos = parse_duration(text).ok_or_else(why)?;
+            let nanos = parse_duration(text).ok_or_else(|| EntryError::Unreadable(why()))?;
             return Ok(match holds {
                 Holds::Span => print_duration(nanos).into(),
                 _ => nanos.into(),
@@ -333,12 +335,17 @@ fn scalar_value(holds: Holds, given: &Value, path: &str) -> Result<Value, String
         (Holds::Number, _) => "int",
         (Holds::Fraction, _) => "float32",
         (Holds::Span | Holds::Nanos, _) => "time.Duration",
-        _ => return Err(format!("'{path}' expected a map, got '{}'", type_of(given))),
+        _ => {
+            return Err(EntryError::Unreadable(format!(
+                "'{path}' expected a map, got '{}'",
+                type_of(given)
+            )));
+        }
     };
     let given = type_of(given);
-    Err(format!(
+    Err(EntryError::Unreadable(format!(
         "'{path}' expected type '{wanted}', got unconvertible type '{given}'"
-    ))
+    )))
 }
 
 /// What Go calls it.

@@ -9,7 +9,7 @@
 //!
 //! Invariant: a template that passed [`check`] can be rendered for every name.
 
-use curia_syntax::go_regex::Regex;
+use curia_syntax::go_regex::{Regex, RegexError};
 
 use super::{Definition, ServiceQuery};
 
@@ -18,6 +18,26 @@ pub const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
 /// Most memory of a template's compiled regular expression, bytes.
 pub const TEMPLATE_REGEX_BYTES_MAX: usize = 1024 * 1024;
+
+/// Why a template cannot be rendered, in Consul's words where it has some.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TemplateError {
+    /// Its type is not [`NAME_PREFIX_MATCH`].
+    #[error("Bad Template.Type '{0}'")]
+    Type(String),
+    /// Its regular expression does not compile.
+    #[error("Bad Regexp: {0}")]
+    Regexp(#[from] RegexError),
+    /// A malformed placeholder: the text, its path, and the cause.
+    #[error("Bad format '{0}' in Service{1}: {2}")]
+    Format(String, String, String),
+    /// An unknown placeholder, likewise.
+    #[error("Bad evaluation for '{0}' in Service{1}: {2}")]
+    Evaluation(String, String, String),
+    /// The result exceeds [`RENDERED_BYTES_MAX`].
+    #[error("the query would be longer than {RENDERED_BYTES_MAX} bytes with this name")]
+    TooLong,
+}
 
 /// A piece of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,22 +73,20 @@ enum Fault {
 /// Longest texts of a query together once the name is filled in, bytes.
 pub const RENDERED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Whether a template can be rendered; Consul's text if not.
-pub fn check(query: &Definition) -> Result<(), String> {
+/// Checks that a template can be rendered.
+pub fn check(query: &Definition) -> Result<(), TemplateError> {
     let kind = &query.template.kind;
     if kind != NAME_PREFIX_MATCH {
-        return Err(format!("Bad Template.Type '{kind}'"));
+        return Err(TemplateError::Type(kind.clone()));
     }
     render(query, &query.name).map(drop)
 }
 
 /// Renders a template for the requested name.
-pub fn render(query: &Definition, asked: &str) -> Result<Definition, String> {
+pub fn render(query: &Definition, asked: &str) -> Result<Definition, TemplateError> {
     let groups = match &*query.template.regexp {
         "" => Vec::new(),
-        text => Regex::stored(text, TEMPLATE_REGEX_BYTES_MAX)
-            .map_err(|error| format!("Bad Regexp: {error}"))?
-            .groups(asked),
+        text => Regex::stored(text, TEMPLATE_REGEX_BYTES_MAX)?.groups(asked),
     };
     let fill = |hole: Hole| match hole {
         Hole::Full => asked,
@@ -82,8 +100,8 @@ pub fn render(query: &Definition, asked: &str) -> Result<Definition, String> {
     let mut bytes = 0;
     for_each_text(&mut rendered.service, &mut |path, text| {
         let pieces = pieces(text).map_err(|fault| match fault {
-            Fault::Format(why) => format!("Bad format '{text}' in Service{path}: {why}"),
-            Fault::Unknown(why) => format!("Bad evaluation for '{text}' in Service{path}: {why}"),
+            Fault::Format(why) => TemplateError::Format(text.clone(), path.to_owned(), why),
+            Fault::Unknown(why) => TemplateError::Evaluation(text.clone(), path.to_owned(), why),
         })?;
         let filled = |piece: &Piece<'_>| match piece {
             Piece::Literal(literal) => literal.len(),
@@ -91,9 +109,7 @@ pub fn render(query: &Definition, asked: &str) -> Result<Definition, String> {
         };
         bytes += pieces.iter().map(filled).sum::<usize>();
         if bytes > RENDERED_BYTES_MAX {
-            return Err(format!(
-                "the query would be longer than {RENDERED_BYTES_MAX} bytes with this name"
-            ));
+            return Err(TemplateError::TooLong);
         }
         *text = pieces
             .iter()
@@ -110,10 +126,10 @@ pub fn render(query: &Definition, asked: &str) -> Result<Definition, String> {
     Ok(rendered)
 }
 
-type Each<'e> = &'e mut dyn FnMut(&str, &mut String) -> Result<(), String>;
+type Each<'e> = &'e mut dyn FnMut(&str, &mut String) -> Result<(), TemplateError>;
 
 /// Every text of a query, with its path as Consul's errors have it.
-fn for_each_text(service: &mut ServiceQuery, each: Each<'_>) -> Result<(), String> {
+fn for_each_text(service: &mut ServiceQuery, each: Each<'_>) -> Result<(), TemplateError> {
     each(".Service", &mut service.service)?;
     let failover = &mut service.failover;
     list(".Failover.Datacenters", &mut failover.datacenters, each)?;
@@ -136,7 +152,7 @@ fn for_each_text(service: &mut ServiceQuery, each: Each<'_>) -> Result<(), Strin
     Ok(())
 }
 
-fn list(name: &str, texts: &mut [String], each: Each<'_>) -> Result<(), String> {
+fn list(name: &str, texts: &mut [String], each: Each<'_>) -> Result<(), TemplateError> {
     for (at, text) in texts.iter_mut().enumerate() {
         each(&format!("{name}[{at}]"), text)?;
     }
@@ -252,7 +268,7 @@ mod tests {
     fn what_a_template_comes_to_is_bounded() {
         let query = template("x", "", &"${name.full}".repeat(2000));
         assert_eq!(rendered(&query, "xy").len(), 4000);
-        let why = render(&query, &"x".repeat(1000)).unwrap_err();
+        let why = render(&query, &"x".repeat(1000)).unwrap_err().to_string();
         assert!(why.contains(&RENDERED_BYTES_MAX.to_string()), "{why}");
     }
 
@@ -342,19 +358,22 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                check(&template("w", "", text)),
-                Err(why.to_owned()),
+                check(&template("w", "", text)).unwrap_err().to_string(),
+                why,
                 "{text}"
             );
         }
         let mut query = template("w", "(", "web");
-        let why = check(&query).unwrap_err();
+        let why = check(&query).unwrap_err().to_string();
         assert!(why.starts_with("Bad Regexp: "), "{why}");
         query.template.kind = "other".into();
-        assert_eq!(check(&query), Err("Bad Template.Type 'other'".to_owned()));
+        assert_eq!(
+            check(&query).unwrap_err().to_string(),
+            "Bad Template.Type 'other'"
+        );
         let mut query = template("w", "", "web");
         query.service.tags = vec!["ok".into(), "${".into()];
-        let why = check(&query).unwrap_err();
+        let why = check(&query).unwrap_err().to_string();
         assert!(why.contains("in Service.Tags[1]: "), "{why}");
     }
 
@@ -362,7 +381,9 @@ mod tests {
     fn template_regex_bytes_max_is_reached() {
         let ok = template("w", "a{1000}", "web");
         assert_eq!(check(&ok), Ok(()));
-        let why = check(&template("w", "(a{1000}){1000}", "web")).unwrap_err();
+        let why = check(&template("w", "(a{1000}){1000}", "web"))
+            .unwrap_err()
+            .to_string();
         assert!(why.contains(&TEMPLATE_REGEX_BYTES_MAX.to_string()), "{why}");
     }
 

@@ -1,5 +1,7 @@
 //! Limits on one service or check definition.
 
+use crate::fields::FieldError;
+
 /// Longest id or name of a service or check, bytes.
 pub const ID_BYTES_MAX: usize = 512;
 /// Tags of a service at most.
@@ -15,12 +17,9 @@ pub const CHECK_OUTPUT_BYTES: usize = 4096;
 pub const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 /// Refuses what is longer than an id or a name may be.
-pub(super) fn check_name(what: &str, text: &str) -> Result<(), String> {
+pub(super) fn check_name(what: &str, text: &str) -> Result<(), FieldError> {
     if text.len() > ID_BYTES_MAX {
-        return Err(format!(
-            "{what} of {} bytes is too long, at most {ID_BYTES_MAX} bytes",
-            text.len()
-        ));
+        return Err(FieldError::LongName(what.to_owned(), text.len()));
     }
     Ok(())
 }

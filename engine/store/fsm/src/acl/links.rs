@@ -9,13 +9,13 @@ use curia_state::{
 use serde::Serialize;
 
 use super::{policy, policy_by_name, role, role_by_name};
-use crate::records::packed;
+use crate::{Refusal, records::packed};
 
 /// Resolves policy links to ids, without duplicates. A link to an unknown policy is an error.
 pub(super) fn policy_links(
     tables: &Tables,
     links: &[PolicyLink],
-) -> Result<Vec<PolicyLink>, String> {
+) -> Result<Vec<PolicyLink>, Refusal> {
     let mut found: Vec<PolicyLink> = Vec::new();
     for link in links {
         let id = match link.id.is_empty() {
@@ -35,7 +35,7 @@ pub(super) fn policy_links(
 }
 
 /// Resolves role links to ids, without duplicates. A link to an unknown role is an error.
-pub(super) fn role_links(tables: &Tables, links: &[RoleLink]) -> Result<Vec<RoleLink>, String> {
+pub(super) fn role_links(tables: &Tables, links: &[RoleLink]) -> Result<Vec<RoleLink>, Refusal> {
     let mut found: Vec<RoleLink> = Vec::new();
     for link in links {
         let id = match link.id.is_empty() {

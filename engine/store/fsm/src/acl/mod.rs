@@ -36,6 +36,8 @@ pub(crate) use tokens::{
 pub use tokens::{ended as ended_tokens, has_ended};
 use wire::{Index, Uuid};
 
+use crate::Refusal;
+
 /// Row of the index table that holds the index of the last ACL bootstrap.
 pub(crate) const BOOTSTRAPPED: &str = "acl-token-bootstrap";
 
@@ -116,7 +118,7 @@ request! {
     }
 }
 
-type Done = Result<bool, String>;
+type Done = Result<bool, Refusal>;
 
 /// Index of the last change to tokens, policies or roles, on which ACL decisions depend.
 pub fn decisions_index(tables: &Tables) -> Index {

@@ -7,7 +7,10 @@ use curia_state::{Txn, records::AclPolicy, schema::AclPolicies};
 use wire::Index;
 
 use super::{Done, PolicyDelete, PolicySet, hash, id_key, policy, policy_by_name};
-use crate::command::{Described, Properties, Sender, growth::Growth, need::Need};
+use crate::{
+    Refusal,
+    command::{Described, Properties, Sender, growth::Growth, need::Need},
+};
 
 impl Described for PolicySet {
     const PROPERTIES: Properties<Self> = Properties {
@@ -33,26 +36,26 @@ fn set_one(
     index: Index,
     mut new: AclPolicy,
     create: bool,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     if id_key(&new.id).is_none() {
-        return Err("Policy ID invalid UUID".to_owned());
+        return Err("Policy ID invalid UUID".into());
     }
     let tables = txn.tables();
     let name = new.name.clone();
     let of_name = policy_by_name(tables, &name).filter(|held| held.id != new.id);
     match (policy(tables, &new.id), create) {
-        (Some(_), true) => return Err(format!("policy {} exists already", new.id)),
-        (None, false) => return Err(format!("cannot find policy {}", new.id)),
+        (Some(_), true) => return Err(format!("policy {} exists already", new.id).into()),
+        (None, false) => return Err(format!("cannot find policy {}", new.id).into()),
         (None, true) if of_name.is_some() => {
-            return Err(format!(
-                "Invalid Policy: A Policy with Name {name:?} already exists"
-            ));
+            return Err(
+                format!("Invalid Policy: A Policy with Name {name:?} already exists").into(),
+            );
         }
         (None, true) => new.create_index = index.0,
         (Some(_), false) if of_name.is_some() => {
-            return Err(format!(
-                "Invalid Policy: A policy with name {name:?} already exists"
-            ));
+            return Err(
+                format!("Invalid Policy: A policy with name {name:?} already exists").into(),
+            );
         }
         (Some(held), false) => {
             if let Some(builtin) = builtin_policy(&held.id) {
@@ -60,12 +63,14 @@ fn set_one(
                 if !new.datacenters.is_empty() {
                     return Err(format!(
                         "Changing the Datacenters of the builtin {what} policy is not permitted"
-                    ));
+                    )
+                    .into());
                 }
                 if new.rules != held.rules {
                     return Err(format!(
                         "Changing the Rules for the builtin {what} policy is not permitted"
-                    ));
+                    )
+                    .into());
                 }
             }
             new.create_index = held.create_index;
@@ -73,8 +78,7 @@ fn set_one(
     }
     new.hash = hash::of_policy(&new);
     new.modify_index = index.0;
-    txn.put_record::<AclPolicies, _>(new)
-        .map_err(|error| error.to_string())?;
+    txn.put_record::<AclPolicies, _>(new)?;
     txn.touch::<AclPolicies>(index);
     Ok(())
 }
@@ -94,9 +98,9 @@ pub(crate) fn delete(txn: &mut Txn<'_>, index: Index, request: &PolicyDelete) ->
     for id in &request.ids {
         if let Some(builtin) = builtin_policy(id) {
             let what = builtin.name;
-            return Err(format!(
-                "Delete operation not permitted on the builtin {what} policy"
-            ));
+            return Err(
+                format!("Delete operation not permitted on the builtin {what} policy").into(),
+            );
         }
         if id_key(id).is_some_and(|key| txn.remove::<AclPolicies>(key.as_bytes())) {
             txn.touch::<AclPolicies>(index);

@@ -9,7 +9,7 @@ use super::{
     role, role_by_name,
 };
 use crate::{
-    Feature,
+    Feature, Refusal,
     command::{Described, Properties, Sender, growth::Growth, need::Need},
     rules,
 };
@@ -37,25 +37,21 @@ pub(crate) fn set(txn: &mut Txn<'_>, index: Index, request: &RoleSet) -> Done {
     Ok(true)
 }
 
-fn set_one(txn: &mut Txn<'_>, index: Index, mut new: AclRole, create: bool) -> Result<(), String> {
+fn set_one(txn: &mut Txn<'_>, index: Index, mut new: AclRole, create: bool) -> Result<(), Refusal> {
     if id_key(&new.id).is_none() {
-        return Err("Role ID invalid UUID".to_owned());
+        return Err("Role ID invalid UUID".into());
     }
     let tables = txn.tables();
     let name = new.name.clone();
     let of_name = role_by_name(tables, &name).filter(|held| held.id != new.id);
     match (role(tables, &new.id), create) {
-        (Some(_), true) => return Err(format!("role {} exists already", new.id)),
-        (None, false) => return Err(format!("cannot find role {}", new.id)),
+        (Some(_), true) => return Err(format!("role {} exists already", new.id).into()),
+        (None, false) => return Err(format!("cannot find role {}", new.id).into()),
         (None, true) if of_name.is_some() => {
-            return Err(format!(
-                "Invalid Role: A Role with Name {name:?} already exists"
-            ));
+            return Err(format!("Invalid Role: A Role with Name {name:?} already exists").into());
         }
         (Some(_), false) if of_name.is_some() => {
-            return Err(format!(
-                "Invalid Role: A role with name {name:?} already exists"
-            ));
+            return Err(format!("Invalid Role: A role with name {name:?} already exists").into());
         }
         (None, true) => new.create_index = index.0,
         (Some(held), false) => new.create_index = held.create_index,
@@ -63,8 +59,7 @@ fn set_one(txn: &mut Txn<'_>, index: Index, mut new: AclRole, create: bool) -> R
     new.policies = policy_links(tables, &new.policies)?;
     rules::finish_role(txn, &mut new);
     new.modify_index = index.0;
-    txn.put_record::<AclRoles, _>(new)
-        .map_err(|error| error.to_string())?;
+    txn.put_record::<AclRoles, _>(new)?;
     txn.touch::<AclRoles>(index);
     Ok(())
 }

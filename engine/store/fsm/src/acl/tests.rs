@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use wire::Term;
 
 use super::*;
-use crate::{Fsm, Outcome, records::RecordOp};
+use crate::{Fsm, Outcome, Refusal, records::RecordOp};
 
 struct Machine {
     fsm: Fsm,
@@ -27,7 +27,7 @@ impl Machine {
     }
 
     /// Commands of one run.
-    fn run(&mut self, ops: &[RecordOp]) -> Vec<Result<bool, String>> {
+    fn run(&mut self, ops: &[RecordOp]) -> Vec<Result<bool, Refusal>> {
         let entries: Vec<_> = ops
             .iter()
             .map(|op| {
@@ -41,13 +41,13 @@ impl Machine {
             .expect("commands that can be read");
         let verdict = |outcome| match outcome {
             Outcome::Done { ok } => Ok(ok),
-            Outcome::Refused(why) => Err(why.to_string()),
+            Outcome::Refused(why) => Err(why),
             Outcome::Txn(_) | Outcome::Mixed(_) => panic!("no transaction was asked for"),
         };
         outcomes.into_iter().map(verdict).collect()
     }
 
-    fn apply(&mut self, op: RecordOp) -> Result<bool, String> {
+    fn apply(&mut self, op: RecordOp) -> Result<bool, Refusal> {
         self.run(&[op]).remove(0)
     }
 }
@@ -86,8 +86,8 @@ fn set_policy(policy: AclPolicy, create: bool) -> RecordOp {
     RecordOp::AclPolicySet(PolicySet { policies, create })
 }
 
-fn refused(outcome: Result<bool, String>) -> String {
-    outcome.expect_err("it was done")
+fn refused(outcome: Result<bool, Refusal>) -> String {
+    outcome.expect_err("it was done").to_string()
 }
 
 /// The second bootstrap of a run must see the first, although most rows of the index table are written
@@ -103,8 +103,8 @@ fn of_two_bootstraps_in_one_run_one_is_done() {
         RecordOp::AclBootstrap(token(1, 2)),
         RecordOp::AclBootstrap(token(3, 4)),
     ]);
-    let why = "ACL bootstrap no longer allowed (reset index: 1)";
-    assert_eq!(outcomes, [Ok(true), Err(why.to_owned())]);
+
+    assert_eq!(outcomes, [Ok(true), Err(Refusal::BootstrapClosed(1))]);
     assert_eq!(machine.tables().acl_tokens.len(), 1);
     let mut wrong = token(3, 4);
     wrong.reset_index = 7;
@@ -186,7 +186,7 @@ fn what_makes_a_token_cannot_be_changed() {
             format!("Cannot find token {:?}", uuid(9)),
         ),
     ] {
-        assert_eq!(change(&mut machine, what), Err(why));
+        assert_eq!(change(&mut machine, what), Err(why.into()));
     }
     let as_it_was = |t: &mut AclToken| {
         t.description = "new".to_owned();

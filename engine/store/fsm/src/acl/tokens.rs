@@ -99,20 +99,20 @@ pub(crate) fn create_token(
     txn: &mut Txn<'_>,
     index: Index,
     mut new: AclToken,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     if id_key(&new.accessor_id).is_none() {
-        return Err("Invalid Token: AccessorID is not a valid UUID".to_owned());
+        return Err("Invalid Token: AccessorID is not a valid UUID".into());
     }
     if new.secret_id.is_empty() {
-        return Err("Invalid Token: SecretID is missing".to_owned());
+        return Err("Invalid Token: SecretID is missing".into());
     }
     let tables = txn.tables();
     let taken = |id: &str| token(tables, id).is_some() || token_by_secret(tables, id).is_some();
     if taken(&new.accessor_id) {
-        return Err("Invalid Token: AccessorID is already in use".to_owned());
+        return Err("Invalid Token: AccessorID is already in use".into());
     }
     if taken(&new.secret_id) || new.secret_id == new.accessor_id {
-        return Err("Invalid Token: SecretID is already in use".to_owned());
+        return Err("Invalid Token: SecretID is already in use".into());
     }
     new.create_index = index.0;
     put_token(txn, index, new)
@@ -123,32 +123,32 @@ fn change_token(
     index: Index,
     mut new: AclToken,
     now_ns: u64,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     let id = new.accessor_id.clone();
     let held = token(txn.tables(), &id).filter(|held| !has_ended(held, now_ns));
     let Some(held) = held else {
-        return Err(format!("Cannot find token {id:?}"));
+        return Err(format!("Cannot find token {id:?}").into());
     };
     if new.secret_id.is_empty() {
         new.secret_id.clone_from(&held.secret_id);
     }
     if new.secret_id != held.secret_id {
-        return Err("Changing a tokens SecretID is not permitted".to_owned());
+        return Err("Changing a tokens SecretID is not permitted".into());
     }
     if new.local != held.local {
-        return Err(format!("cannot toggle local mode of {id}"));
+        return Err(format!("cannot toggle local mode of {id}").into());
     }
     if new.auth_method.is_empty() {
         new.auth_method.clone_from(&held.auth_method);
     }
     if new.auth_method != held.auth_method {
-        return Err(format!("Cannot change AuthMethod of {id}"));
+        return Err(format!("Cannot change AuthMethod of {id}").into());
     }
     if new.expiration_time == 0 {
         new.expiration_time = held.expiration_time;
     }
     if new.expiration_time != held.expiration_time {
-        return Err(format!("Cannot change expiration time of {id}"));
+        return Err(format!("Cannot change expiration time of {id}").into());
     }
     new.create_time = held.create_time;
     new.create_index = held.create_index;
@@ -160,13 +160,12 @@ pub fn has_ended(token: &AclToken, now_ns: u64) -> bool {
     token.expiration_time > 0 && token.expiration_time <= now_ns
 }
 
-fn put_token(txn: &mut Txn<'_>, index: Index, mut token: AclToken) -> Result<(), String> {
+fn put_token(txn: &mut Txn<'_>, index: Index, mut token: AclToken) -> Result<(), Refusal> {
     token.policies = policy_links(txn.tables(), &token.policies)?;
     token.roles = role_links(txn.tables(), &token.roles)?;
     rules::finish_token(txn, &mut token);
     token.modify_index = index.0;
-    txn.put_record::<AclTokens, _>(token)
-        .map_err(|error| error.to_string())?;
+    txn.put_record::<AclTokens, _>(token)?;
     txn.touch::<AclTokens>(index);
     Ok(())
 }
@@ -193,10 +192,10 @@ pub(crate) fn delete(txn: &mut Txn<'_>, index: Index, request: &TokenDelete) -> 
     let mut any = false;
     for id in &request.ids {
         if id.eq_ignore_ascii_case(ANONYMOUS_ACCESSOR) {
-            return Err("Delete operation not permitted on the anonymous token".to_owned());
+            return Err("Delete operation not permitted on the anonymous token".into());
         }
         let Some(key) = id_key(id) else {
-            return Err("Accessor ID is missing or an invalid UUID".to_owned());
+            return Err("Accessor ID is missing or an invalid UUID".into());
         };
         if let Some(held) = token(txn.tables(), id).cloned() {
             txn.remove::<AclTokens>(key.as_bytes());

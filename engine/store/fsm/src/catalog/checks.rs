@@ -14,10 +14,10 @@ use curia_state::{
     tree::Keyed,
     work,
 };
-use wire::{Index, texts};
+use wire::Index;
 
 use super::{CatalogVerb, cas_holds, delete_cas_holds, nodes, rows, same_name, services, validate};
-use crate::{rules, sessions};
+use crate::{Refusal, rules, sessions};
 
 /// Tags of a service from which their size is computed once for all its checks.
 const MANY_TAGS: usize = 32;
@@ -85,7 +85,7 @@ pub(super) fn tags_bytes<'a>(tables: &Tables, checks: impl Iterator<Item = &'a C
 }
 
 /// Inserts or updates a check of a node that exists. Fails if it names a missing service.
-pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, check: Check) -> Result<(), String> {
+pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, check: Check) -> Result<(), Refusal> {
     store(txn, index, check, true)
 }
 
@@ -94,7 +94,7 @@ fn store(
     index: Index,
     mut check: Check,
     ends_sessions: bool,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     let service = match &*check.service_id {
         "" => None,
         id => {
@@ -126,13 +126,12 @@ fn store(
     }
     check.create_index = held.as_ref().map_or(index.0, |held| held.create_index);
     check.modify_index = index.0;
-    let check = RecordRow::new(check).map_err(|error| error.to_string())?;
-    let stored = match invalidates {
+    let check = RecordRow::new(check)?;
+    match invalidates {
         // The end of a session may have replaced `held`.
         true => txn.put::<Checks>(check.clone()),
         false => txn.put_over::<Checks>(held.clone(), check.clone()),
-    };
-    stored.map_err(|error| error.to_string())?;
+    }?;
     txn.touch::<Checks>(index);
     match service {
         Some(service) => rows::service(txn, index, &service),
@@ -195,10 +194,10 @@ pub(super) fn delete(txn: &mut Txn<'_>, index: Index, node: &str, id: &str) {
 }
 
 /// Looks up the check that an operation names, or returns Consul's error message.
-pub fn find_check(tables: &Tables, check: &Check) -> Result<RecordRow<Check>, String> {
+pub fn find_check(tables: &Tables, check: &Check) -> Result<RecordRow<Check>, Refusal> {
     let (node, id) = (&check.node, &check.check_id);
     let found = get(tables, node, id).cloned();
-    found.ok_or_else(|| format!("check {id:?} on node {node:?} doesn't exist"))
+    found.ok_or_else(|| format!("check {id:?} on node {node:?} doesn't exist").into())
 }
 
 /// Applies a check operation of a transaction. Returns the check, unless it was deleted.
@@ -207,7 +206,7 @@ pub fn check_op(
     index: Index,
     verb: CatalogVerb,
     check: &Check,
-) -> Result<Option<RecordRow<Check>>, String> {
+) -> Result<Option<RecordRow<Check>>, Refusal> {
     operate(txn, index, verb, check, true)
 }
 
@@ -218,28 +217,28 @@ pub(crate) fn operate(
     verb: CatalogVerb,
     check: &Check,
     ends_sessions: bool,
-) -> Result<Option<RecordRow<Check>>, String> {
+) -> Result<Option<RecordRow<Check>>, Refusal> {
     let (node, id) = (&check.node, &check.check_id);
     let held = get(txn.tables(), node, id);
     let held_index = held.map(|held| held.modify_index);
     match verb {
         CatalogVerb::Get => find_check(txn.tables(), check).map(Some),
-        CatalogVerb::Cas if !cas_holds(check.modify_index, held_index) => Err(format!(
-            "failed to set check {id:?} on node {node:?}, index is stale"
-        )),
+        CatalogVerb::Cas if !cas_holds(check.modify_index, held_index) => {
+            Err(format!("failed to set check {id:?} on node {node:?}, index is stale").into())
+        }
         CatalogVerb::Set | CatalogVerb::Cas => {
             let mut check = check.clone();
             validate::check(&mut check, rules::status_check(txn))?;
             if nodes::get(txn.tables(), node).is_none() {
-                return Err(texts::MISSING_NODE.to_owned());
+                return Err(Refusal::MissingNode);
             }
             let id = check.check_id.clone();
             store(txn, index, check, ends_sessions)?;
             Ok(get(txn.tables(), node, &id).cloned())
         }
-        CatalogVerb::DeleteCas if !delete_cas_holds(check.modify_index, held_index) => Err(
-            format!("failed to delete check {id:?} on node {node:?}, index is stale"),
-        ),
+        CatalogVerb::DeleteCas if !delete_cas_holds(check.modify_index, held_index) => {
+            Err(format!("failed to delete check {id:?} on node {node:?}, index is stale").into())
+        }
         CatalogVerb::Delete | CatalogVerb::DeleteCas => {
             delete(txn, index, node, id);
             Ok(None)

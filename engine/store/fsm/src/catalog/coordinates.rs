@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use super::nodes;
-use crate::command::{Described, Properties, Sender, growth::Growth};
+use crate::{
+    Refusal,
+    command::{Described, Properties, Sender, growth::Growth},
+};
 
 /// Dimensions of a coordinate's Euclidean part (serf's default).
 pub const DIMENSIONS: usize = 8;
@@ -48,33 +51,31 @@ pub fn update(
     txn: &mut Txn<'_>,
     index: Index,
     request: &CoordinatesRequest,
-) -> Result<bool, String> {
+) -> Result<bool, Refusal> {
     let mut any = false;
     for update in &request.updates {
         valid(&update.coord)?;
         if nodes::get(txn.tables(), &update.node).is_none() {
             continue;
         }
-        let row = curia_state::records::RecordRow::new(update.clone());
-        let row = row.map_err(|error| error.to_string())?;
+        let row = curia_state::records::RecordRow::new(update.clone())?;
         let held = txn.tables().coordinates.get(row.key());
         any = true;
         if held.is_none_or(|held| **held != *update) {
-            txn.put_record::<Coordinates, _>(update.clone())
-                .map_err(|error| error.to_string())?;
+            txn.put_record::<Coordinates, _>(update.clone())?;
             txn.touch::<Coordinates>(index);
         }
     }
     Ok(any)
 }
 
-fn valid(coord: &Coord) -> Result<(), String> {
+fn valid(coord: &Coord) -> Result<(), Refusal> {
     let numbers = [coord.error, coord.adjustment, coord.height];
     if !coord.vec.iter().chain(&numbers).all(|n| n.is_finite()) {
-        return Err("invalid coordinate".to_owned());
+        return Err("invalid coordinate".into());
     }
     if coord.vec.len() != DIMENSIONS {
-        return Err("incompatible coordinate".to_owned());
+        return Err("incompatible coordinate".into());
     }
     Ok(())
 }

@@ -36,13 +36,13 @@ pub use nodes::{find_node, node_op};
 use serde::{Deserialize, Serialize};
 pub use services::{find_service, service_op};
 pub use validate::{
-    CATALOG_NAME_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, META_KEY_BYTES_MAX, META_PAIRS_MAX,
-    META_VALUE_BYTES_MAX, check_meta, cut_output,
+    CATALOG_NAME_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, InvalidRequest, META_KEY_BYTES_MAX,
+    META_PAIRS_MAX, META_VALUE_BYTES_MAX, check_meta, cut_output,
 };
 use wire::{Index, limits};
 
 use crate::{
-    Feature,
+    Feature, Refusal,
     command::{Described, Properties, Sender, growth::Growth, need::Need},
     rules,
 };
@@ -119,7 +119,7 @@ pub enum CatalogVerb {
 
 /// Rejects, with Consul's message, a registration that would fail in any state. The API layer calls
 /// this to keep such commands out of the log.
-pub fn check(request: &RegisterRequest) -> Result<(), String> {
+pub fn check(request: &RegisterRequest) -> Result<(), InvalidRequest> {
     let request = &mut request.clone();
     validate::registration(request, validate::meta_with_locality, validate::any_status)
 }
@@ -142,7 +142,7 @@ impl Described for RegisterRequest {
 }
 
 /// Applies a registration at `index`. On an error (Consul's message) the caller must roll back.
-pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> Result<(), String> {
+pub fn register(txn: &mut Txn<'_>, index: Index, request: &RegisterRequest) -> Result<(), Refusal> {
     register_parts(txn, index, &mut request.clone())
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn register_parts(
     txn: &mut Txn<'_>,
     index: Index,
     request: &mut RegisterRequest,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     validate::registration(request, rules::meta_check(txn), rules::status_check(txn))?;
     let node = Node {
         id: take(&mut request.id),
@@ -178,7 +178,7 @@ pub(crate) fn register_parts(
         return Err(format!(
             "failed inserting checks: each repeats the tags of its service, {tags_bytes} bytes in all (limit: {} bytes)",
             limits::RECORD_BYTES_MAX
-        ));
+        ).into());
     }
     for check in request.checks.drain(..).chain(request.check.take()) {
         let node = check.node.clone();
@@ -203,9 +203,9 @@ pub fn deregister(
     txn: &mut Txn<'_>,
     index: Index,
     request: &DeregisterRequest,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     if request.node.is_empty() {
-        return Err("Must provide node".to_owned());
+        return Err("Must provide node".into());
     }
     if !request.service_id.is_empty() {
         services::delete(txn, index, &request.node, &request.service_id);
@@ -222,7 +222,7 @@ pub fn coordinates(
     txn: &mut Txn<'_>,
     index: Index,
     request: &CoordinatesRequest,
-) -> Result<bool, String> {
+) -> Result<bool, Refusal> {
     coordinates::update(txn, index, request)
 }
 

@@ -16,7 +16,7 @@ use wire::Index;
 use super::{
     CatalogVerb, cas_holds, checks, delete_cas_holds, rows, same_name, services, validate,
 };
-use crate::{rules, sessions, usage};
+use crate::{Refusal, rules, sessions, usage};
 
 fn key(name: &str) -> Key {
     let mut key = Key::default();
@@ -47,7 +47,7 @@ pub(super) fn is_same(a: &Node, b: &Node) -> bool {
 }
 
 /// Inserts, updates or renames a node.
-pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut node: Node) -> Result<(), String> {
+pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut node: Node) -> Result<(), Refusal> {
     let held = match by_id(txn.tables(), &node.id) {
         Some(known) => {
             if !same_name(&known.node, &node.node) {
@@ -72,8 +72,7 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut node: Node) -> Result<
     node.modify_index = index.0;
     let name = node.node.clone();
     let before = txn.tables().nodes.len();
-    txn.put_record::<Nodes, _>(node)
-        .map_err(|error| error.to_string())?;
+    txn.put_record::<Nodes, _>(node)?;
     if txn.tables().nodes.len() > before {
         usage::add(txn, index, usage::NODES, 1);
     }
@@ -83,7 +82,7 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut node: Node) -> Result<
     Ok(())
 }
 
-fn rename(txn: &mut Txn<'_>, index: Index, known: &Node, node: &Node) -> Result<(), String> {
+fn rename(txn: &mut Txn<'_>, index: Index, known: &Node, node: &Node) -> Result<(), Refusal> {
     name_is_free(txn.tables(), node, false).map_err(|why| {
         format!(
             "Error while renaming Node ID: {:?} ({}): {why}",
@@ -95,7 +94,7 @@ fn rename(txn: &mut Txn<'_>, index: Index, known: &Node, node: &Node) -> Result<
 }
 
 /// Checks that `node` may take its name: no other node has it, or that node may be replaced.
-fn name_is_free(tables: &Tables, node: &Node, of_nodes_without_id: bool) -> Result<(), String> {
+fn name_is_free(tables: &Tables, node: &Node, of_nodes_without_id: bool) -> Result<(), Refusal> {
     let Some(holder) = get(tables, &node.node).filter(|holder| holder.id != node.id) else {
         return Ok(());
     };
@@ -107,7 +106,8 @@ fn name_is_free(tables: &Tables, node: &Node, of_nodes_without_id: bool) -> Resu
     Err(format!(
         "Node name {} is reserved by node {} with name {} ({})",
         node.node, holder.id, holder.node, holder.address
-    ))
+    )
+    .into())
 }
 
 /// Deletes a node with its services, checks, coordinates and sessions.
@@ -156,12 +156,12 @@ fn delete_coordinates(txn: &mut Txn<'_>, index: Index, node: &str) {
 }
 
 /// Looks up the node that an operation names by UUID or name, or returns Consul's error message.
-pub fn find_node(tables: &Tables, node: &Node) -> Result<RecordRow<Node>, String> {
+pub fn find_node(tables: &Tables, node: &Node) -> Result<RecordRow<Node>, Refusal> {
     let found = match &*node.id {
         "" => get(tables, &node.node).cloned(),
         id => by_id(tables, id),
     };
-    found.ok_or_else(|| format!("node {:?} doesn't exist", node.node))
+    found.ok_or_else(|| format!("node {:?} doesn't exist", node.node).into())
 }
 
 /// Applies a node operation of a transaction. Returns the node, unless it was deleted.
@@ -170,13 +170,13 @@ pub fn node_op(
     index: Index,
     verb: CatalogVerb,
     node: &Node,
-) -> Result<Option<RecordRow<Node>>, String> {
+) -> Result<Option<RecordRow<Node>>, Refusal> {
     let name = &node.node;
     let held = get(txn.tables(), name).map(|held| held.modify_index);
     match verb {
         CatalogVerb::Get => find_node(txn.tables(), node).map(Some),
         CatalogVerb::Cas if !cas_holds(node.modify_index, held) => {
-            Err(format!("failed to set node {name:?}, index is stale"))
+            Err(format!("failed to set node {name:?}, index is stale").into())
         }
         CatalogVerb::Set | CatalogVerb::Cas => {
             validate::node(node, rules::meta_check(txn))?;
@@ -184,7 +184,7 @@ pub fn node_op(
             Ok(find_node(txn.tables(), node).ok())
         }
         CatalogVerb::DeleteCas if !delete_cas_holds(node.modify_index, held) => {
-            Err(format!("failed to delete node {name:?}, index is stale"))
+            Err(format!("failed to delete node {name:?}, index is stale").into())
         }
         CatalogVerb::Delete | CatalogVerb::DeleteCas => {
             delete(txn, index, name);

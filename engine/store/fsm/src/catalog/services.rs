@@ -7,10 +7,10 @@ use curia_state::{
     schema::{CHECKS_NODE_SERVICE, Services},
     tree::Keyed,
 };
-use wire::{Index, texts};
+use wire::Index;
 
 use super::{CatalogVerb, cas_holds, checks, delete_cas_holds, nodes, rows, same_name, validate};
-use crate::rules;
+use crate::{Refusal, rules};
 
 /// A service by node and id.
 pub fn get<'t>(tables: &'t Tables, node: &str, id: &str) -> Option<&'t RecordRow<Service>> {
@@ -57,9 +57,9 @@ fn is_same(a: &Service, b: &Service) -> bool {
 }
 
 /// Inserts or updates a service. Its node must exist.
-pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut service: Service) -> Result<(), String> {
+pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut service: Service) -> Result<(), Refusal> {
     if nodes::get(txn.tables(), &service.node).is_none() {
-        return Err(texts::MISSING_NODE.to_owned());
+        return Err(Refusal::MissingNode);
     }
     let held = get(txn.tables(), &service.node, &service.id).cloned();
     if let Some(held) = &held
@@ -69,8 +69,7 @@ pub(super) fn ensure(txn: &mut Txn<'_>, index: Index, mut service: Service) -> R
     }
     service.create_index = held.as_ref().map_or(index.0, |held| held.create_index);
     service.modify_index = index.0;
-    txn.put_record::<Services, _>(service.clone())
-        .map_err(|error| error.to_string())?;
+    txn.put_record::<Services, _>(service.clone())?;
     txn.touch::<Services>(index);
     match held {
         Some(held) if same_name(&held.service, &service.service) => {
@@ -109,10 +108,10 @@ pub(super) fn delete(txn: &mut Txn<'_>, index: Index, node: &str, id: &str) {
 }
 
 /// Looks up the service that an operation names, or returns Consul's error message.
-pub fn find_service(tables: &Tables, service: &Service) -> Result<RecordRow<Service>, String> {
+pub fn find_service(tables: &Tables, service: &Service) -> Result<RecordRow<Service>, Refusal> {
     let (node, id) = (&service.node, &service.id);
     let found = get(tables, node, id).cloned();
-    found.ok_or_else(|| format!("service {id:?} on node {node:?} doesn't exist"))
+    found.ok_or_else(|| format!("service {id:?} on node {node:?} doesn't exist").into())
 }
 
 /// Applies a service operation of a transaction. Returns the service, unless it was deleted.
@@ -121,15 +120,15 @@ pub fn service_op(
     index: Index,
     verb: CatalogVerb,
     service: &Service,
-) -> Result<Option<RecordRow<Service>>, String> {
+) -> Result<Option<RecordRow<Service>>, Refusal> {
     let (node, id) = (&service.node, &service.id);
     let held = get(txn.tables(), node, id);
     let held_index = held.map(|held| held.modify_index);
     match verb {
         CatalogVerb::Get => find_service(txn.tables(), service).map(Some),
-        CatalogVerb::Cas if !cas_holds(service.modify_index, held_index) => Err(format!(
-            "failed to set service {id:?} on node {node:?}, index is stale"
-        )),
+        CatalogVerb::Cas if !cas_holds(service.modify_index, held_index) => {
+            Err(format!("failed to set service {id:?} on node {node:?}, index is stale").into())
+        }
         CatalogVerb::Set | CatalogVerb::Cas => {
             let mut service = service.clone();
             validate::service(&mut service, rules::meta_check(txn))?;
@@ -137,9 +136,9 @@ pub fn service_op(
             ensure(txn, index, service)?;
             Ok(get(txn.tables(), node, &id).cloned())
         }
-        CatalogVerb::DeleteCas if !delete_cas_holds(service.modify_index, held_index) => Err(
-            format!("failed to delete service {id:?} on node {node:?}, index is stale"),
-        ),
+        CatalogVerb::DeleteCas if !delete_cas_holds(service.modify_index, held_index) => {
+            Err(format!("failed to delete service {id:?} on node {node:?}, index is stale").into())
+        }
         CatalogVerb::Delete | CatalogVerb::DeleteCas => {
             delete(txn, index, node, id);
             Ok(None)

@@ -141,11 +141,9 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: LoginCommand) -> O
     txn.settle();
     let (before, last_change) = (txn.savepoint(), tables_index(txn.tables()));
     let done = match command {
-        LoginCommand::SetMethod(method) => set_method(txn, index, method).map_err(Refusal::Other),
+        LoginCommand::SetMethod(method) => set_method(txn, index, method),
         LoginCommand::DeleteMethod(name) => delete_method(txn, index, &name),
-        LoginCommand::SetRule { rule, create } => {
-            set_rule(txn, index, rule, create).map_err(Refusal::Other)
-        }
+        LoginCommand::SetRule { rule, create } => set_rule(txn, index, rule, create),
         LoginCommand::DeleteRule(id) => Ok(delete_rule(txn, index, &id)),
         LoginCommand::Login { token, index: seen }
             if is_outdated(txn, &token.auth_method, seen) =>
@@ -200,22 +198,21 @@ fn is_outdated(txn: &Txn<'_>, name: &str, seen: u64) -> bool {
     !(changed.min(latest)..=latest).contains(&seen)
 }
 
-fn set_method(txn: &mut Txn<'_>, index: Index, mut new: AclAuthMethod) -> Result<bool, String> {
+fn set_method(txn: &mut Txn<'_>, index: Index, mut new: AclAuthMethod) -> Result<bool, Refusal> {
     // A row without a primary key would make every later Raft snapshot unreadable.
     if new.name.is_empty() {
-        return Err("an auth method needs a Name".to_owned());
+        return Err("an auth method needs a Name".into());
     }
     (new.create_index, new.modify_index) = (index.0, index.0);
     if let Some(held) = method(txn.tables(), &new.name) {
         if held.method_type != new.method_type {
-            return Err("the Type field of an Auth Method is immutable".to_owned());
+            return Err("the Type field of an Auth Method is immutable".into());
         }
         // Tokens and rules hold the name as it was first written.
         new.name.clone_from(&held.name);
         new.create_index = held.create_index;
     }
-    let put = txn.put_record::<AclAuthMethods, _>(new);
-    put.map_err(|error| error.to_string())?;
+    txn.put_record::<AclAuthMethods, _>(new)?;
     txn.touch::<AclAuthMethods>(index);
     Ok(true)
 }
@@ -258,24 +255,21 @@ fn set_rule(
     index: Index,
     mut new: AclBindingRule,
     create: bool,
-) -> Result<bool, String> {
+) -> Result<bool, Refusal> {
     if acl::id_key(&new.id).is_none() {
-        return Err(format!(
-            "the ID {:?} of a binding rule is not a UUID",
-            new.id
-        ));
+        return Err(format!("the ID {:?} of a binding rule is not a UUID", new.id).into());
     }
     let tables = txn.tables();
     let Some(method) = method(tables, &new.auth_method) else {
         let name = &new.auth_method;
-        return Err(format!("cannot find auth method with name {name:?}"));
+        return Err(format!("cannot find auth method with name {name:?}").into());
     };
     new.auth_method.clone_from(&method.name);
     new.create_index = match (rule(tables, &new.id), create) {
-        (Some(_), true) => return Err(format!("binding rule {} exists already", new.id)),
-        (None, false) => return Err(format!("cannot find binding rule {}", new.id)),
+        (Some(_), true) => return Err(format!("binding rule {} exists already", new.id).into()),
+        (None, false) => return Err(format!("cannot find binding rule {}", new.id).into()),
         (Some(held), false) if !held.auth_method.eq_ignore_ascii_case(&method.name) => {
-            return Err("the AuthMethod field of a Binding Rule is immutable".to_owned());
+            return Err("the AuthMethod field of a Binding Rule is immutable".into());
         }
         (Some(held), false) => held.create_index,
         (None, true) if rules(tables, &method.name).len() >= METHOD_RULES_MAX => {
@@ -283,14 +277,13 @@ fn set_rule(
                 "auth method {:?} has the most binding rules allowed ({METHOD_RULES_MAX}); combine some with \
                  ${{value.NAME}} in BindName",
                 method.name
-            ));
+            ).into());
         }
         (None, true) => index.0,
     };
     new.modify_index = index.0;
     note_rule_change(txn, index, &new.id);
-    let put = txn.put_record::<AclBindingRules, _>(new);
-    put.map_err(|error| error.to_string())?;
+    txn.put_record::<AclBindingRules, _>(new)?;
     txn.touch::<AclBindingRules>(index);
     Ok(true)
 }

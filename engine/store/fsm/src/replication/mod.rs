@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
-    Feature, Outcome, acl,
+    Feature, Outcome, Refusal, acl,
     command::{
         self, Described, Properties, Sender,
         growth::Growth,
@@ -167,14 +167,14 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, command: Replication) -> Ou
         }
         Err(why) => {
             txn.rollback_to(before);
-            Outcome::Refused(why.into())
+            Outcome::Refused(why)
         }
     }
 }
 
-pub(crate) fn follow(txn: &mut Txn<'_>, index: Index, source: &Source) -> Result<bool, String> {
-    let put = txn.try_set_system(ReplicationSource, source, index);
-    put.map(|()| true).map_err(|error| error.to_string())
+pub(crate) fn follow(txn: &mut Txn<'_>, index: Index, source: &Source) -> Result<bool, Refusal> {
+    txn.try_set_system(ReplicationSource, source, index)?;
+    Ok(true)
 }
 
 pub(crate) fn copy(
@@ -183,12 +183,13 @@ pub(crate) fn copy(
     from: &Source,
     delete: &[Id],
     put: Vec<Object>,
-) -> Result<bool, String> {
+) -> Result<bool, Refusal> {
     if source(txn.tables()).as_ref() != Some(from) {
         return Err(format!(
             "this datacenter does not replicate from cluster {} of datacenter {}",
             from.cluster, from.datacenter
-        ));
+        )
+        .into());
     }
     for id in delete {
         id.delete(txn, index)?;

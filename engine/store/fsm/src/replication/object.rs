@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use wire::Index;
 
 use crate::{
-    acl, config,
+    Refusal, acl, config,
     config::{ConfigRequest, ConfigVerb},
     rules,
 };
@@ -80,7 +80,7 @@ pub struct Id {
 
 impl Id {
     /// Deletes the object, unless it is a local token.
-    pub(super) fn delete(&self, txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
+    pub(super) fn delete(&self, txn: &mut Txn<'_>, index: Index) -> Result<(), Refusal> {
         let (tables, id) = (txn.tables(), &*self.id);
         match self.kind {
             Kind::Policy => {
@@ -189,7 +189,7 @@ impl Object {
     ///
     /// Another object with the same name or secret is removed. The primary has deleted or renamed it, and a
     /// renamed one is written again.
-    pub(super) fn put(self, txn: &mut Txn<'_>, index: Index) -> Result<bool, String> {
+    pub(super) fn put(self, txn: &mut Txn<'_>, index: Index) -> Result<bool, Refusal> {
         // A row without a primary key would make every later Raft snapshot unreadable.
         if let Self::Policy(AclPolicy { id, .. })
         | Self::Role(AclRole { id, .. })
@@ -200,7 +200,7 @@ impl Object {
         {
             return Err(format!(
                 "the primary datacenter has an ACL object whose ID {id:?} is not a UUID; delete it there"
-            ));
+            ).into());
         }
         let tables = txn.tables();
         match self {
@@ -249,10 +249,9 @@ fn replace<D: InSchema<Row = RecordRow<T>>, T: Record>(
     index: Index,
     displaced: Option<RecordRow<T>>,
     new: T,
-) -> Result<bool, String> {
+) -> Result<bool, Refusal> {
     remove::<D>(txn, index, displaced);
-    txn.put_record::<D, _>(new)
-        .map_err(|error| error.to_string())?;
+    txn.put_record::<D, _>(new)?;
     txn.touch::<D>(index);
     Ok(true)
 }

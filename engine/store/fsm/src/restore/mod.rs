@@ -4,6 +4,7 @@
 //! log has no gap, and cluster membership stays as it is. The server that receives an archive validates
 //! all of it and converts it to curia's rows (`curia_archive`). `piecewise` has the steps.
 
+mod error;
 pub(crate) mod locks;
 pub mod piecewise;
 pub(crate) mod records;
@@ -15,7 +16,9 @@ use curia_state::{
     Store, Tables, Txn,
     records::RestorePiece,
     schema::{Change, RestorePieces},
+    txn::PutError,
 };
+pub use error::RestoreError;
 use serde::{Deserialize, Serialize};
 pub use staged::stage;
 use wire::{Index, limits};
@@ -91,7 +94,7 @@ pub fn restored_index(tables: &Tables) -> Index {
 ///
 /// # Errors
 /// The conflict, with the name of the record.
-pub fn try_out(rows: &[u8]) -> Result<(), String> {
+pub fn try_out(rows: &[u8]) -> Result<(), RestoreError> {
     let mut store = Store::new();
     let mut txn = store.begin();
     let mut pieces = 0;
@@ -129,14 +132,18 @@ pub(crate) fn was_last(tables: &Tables, id: &str) -> bool {
     tables.system(LastRestore) == Some(id)
 }
 
-pub(crate) fn keep(txn: &mut Txn<'_>, id: &str, number: u64, bytes: Vec<u8>) -> Result<(), String> {
+pub(crate) fn keep(
+    txn: &mut Txn<'_>,
+    id: &str,
+    number: u64,
+    bytes: Vec<u8>,
+) -> Result<(), PutError> {
     let piece = RestorePiece {
         restore: id.to_owned(),
         number,
         bytes,
     };
     txn.put_record::<RestorePieces, _>(piece)
-        .map_err(|error| error.to_string())
 }
 
 // A piece must fit in one command and in one row.

@@ -12,7 +12,7 @@ use wire::{Command, KvCommand, KvRowRef, KvVerb, Term};
 
 use super::*;
 use crate::{
-    Fsm, Outcome,
+    Fsm, Outcome, Refusal,
     catalog::{RegisterRequest, nodes},
     records::RecordOp,
     sessions::{self, SessionRequest, SessionVerb, Tick},
@@ -29,10 +29,10 @@ pub(super) fn carry_out(fsm: &mut Fsm, command: &[u8]) -> Outcome {
     outcomes.remove(0)
 }
 
-fn step(fsm: &mut Fsm, step: RestoreStep) -> Result<(), String> {
+fn step(fsm: &mut Fsm, step: RestoreStep) -> Result<(), Refusal> {
     match carry_out(fsm, &RecordOp::Restore(step).encode()) {
         Outcome::Done { ok: true } => Ok(()),
-        Outcome::Refused(why) => Err(why.to_string()),
+        Outcome::Refused(why) => Err(why),
         other => panic!("{other:?}"),
     }
 }
@@ -86,7 +86,7 @@ pub(super) fn key(key: &[u8], value: &[u8], session: &[u8]) -> Vec<u8> {
     out
 }
 
-fn restore(fsm: &mut Fsm, bytes: &[u8]) -> Result<(), String> {
+fn restore(fsm: &mut Fsm, bytes: &[u8]) -> Result<(), Refusal> {
     step(fsm, begin("r"))?;
     step(fsm, staged("r", 1, bytes))?;
     let done = step(fsm, committed("r", 1, bytes));
@@ -106,7 +106,9 @@ fn a_restore_without_all_of_its_pieces_changes_nothing() {
     assert!(step(&mut fsm, committed("a", 1, &all)).is_err());
     // Another one begins: the first is over.
     step(&mut fsm, begin("b")).unwrap();
-    let late = step(&mut fsm, staged("a", 2, rest)).unwrap_err();
+    let late = step(&mut fsm, staged("a", 2, rest))
+        .unwrap_err()
+        .to_string();
     assert!(late.contains("not under way"), "{late}");
     assert!(step(&mut fsm, committed("a", 2, &all)).is_err());
     step(&mut fsm, RestoreStep::Abort { id: "a".into() }).unwrap();
@@ -133,7 +135,7 @@ fn bytes_that_are_no_rows_change_nothing() {
     let mut of_usage = good.clone();
     of_usage[0] = 18;
     for bad in [&good[..good.len() - 1], &good[..3], &two, &of_usage] {
-        let why = restore(&mut fsm, bad).unwrap_err();
+        let why = restore(&mut fsm, bad).unwrap_err().to_string();
         let row = fsm.store().kv_get(b"k").1.unwrap();
         assert_eq!(
             (fsm.store().kv_len(), row.value()),

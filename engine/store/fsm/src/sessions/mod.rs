@@ -39,6 +39,7 @@ use curia_state::{
         SESSION_CHECKS_SESSION, SESSIONS_NODE, SessionChecks, Sessions,
     },
     tree::Keyed,
+    txn::PutError,
 };
 pub use delays::is_delayed;
 use ends::Why;
@@ -220,7 +221,7 @@ fn bound_checks(session: &Session) -> impl Iterator<Item = &str> {
 }
 
 /// Binds a session to its checks.
-pub(crate) fn bind(txn: &mut Txn<'_>, session: &Session) -> Result<(), String> {
+pub(crate) fn bind(txn: &mut Txn<'_>, session: &Session) -> Result<(), PutError> {
     for id in bound_checks(session) {
         let bound = SessionCheck {
             node: session.node.clone(),
@@ -377,13 +378,12 @@ pub(crate) fn found<R: Clone>(search: impl FnOnce(&mut dyn FnMut(&R) -> bool)) -
     rows
 }
 
-fn put<D, T>(txn: &mut Txn<'_>, record: T) -> Result<(), String>
+fn put<D, T>(txn: &mut Txn<'_>, record: T) -> Result<(), PutError>
 where
     D: curia_state::schema::InSchema<Row = RecordRow<T>>,
     T: curia_state::records::Record,
 {
-    let row = RecordRow::new(record).map_err(|error| error.to_string())?;
-    txn.put::<D>(row).map_err(|error| error.to_string())
+    Ok(txn.put::<D>(RecordRow::new(record)?)?)
 }
 
 #[cfg(test)]

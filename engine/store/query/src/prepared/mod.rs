@@ -87,6 +87,17 @@ enum Resolved<T> {
     Query(T),
 }
 
+/// Why the query that a name stands for cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum ResolveError {
+    #[error("prepared query {0} cannot be read: {1}")]
+    Unreadable(String, serde_json::Error),
+    #[error("prepared query templates can only be resolved up by name, not by ID")]
+    TemplateById,
+    #[error(transparent)]
+    Template(#[from] template::TemplateError),
+}
+
 /// What the API layer parses from the result of [`PreparedQueryRead::Explain`] or
 /// [`PreparedQueryRead::Execute`]; `null` if no query has the name.
 #[derive(Default, Deserialize)]
@@ -153,7 +164,8 @@ impl PreparedQueryRead {
                         Resolved::Query(shown)
                     })
                 });
-                json(&explained.map(|explained| explained.unwrap_or_else(Resolved::Failed)))
+                let failed = |why: ResolveError| Resolved::Failed(why.to_string());
+                json(&explained.map(|explained| explained.unwrap_or_else(failed)))
             }
             Self::Execute(how) => return Made::planned(execution(tables, &how), tables),
         })
@@ -170,7 +182,7 @@ impl PreparedQueryRead {
 /// Plans [`PreparedQueryRead::Execute`].
 pub(crate) fn execution(tables: &Tables, how: &Execution) -> Planned {
     let found = resolved(tables, &how.asked).ok_or("null")?;
-    let (_, query) = found.map_err(|why| json(&Resolved::<()>::Failed(why)))?;
+    let (_, query) = found.map_err(|why| json(&Resolved::<()>::Failed(why.to_string())))?;
     let mut plan = outcome(tables, query, how);
     plan.head = [br#"{"Query":"#, &plan.head[..]].concat().into();
     plan.tail = [&plan.tail[..], b"}"].concat().into();
@@ -181,27 +193,24 @@ pub(crate) fn execution(tables: &Tables, how: &Execution) -> Planned {
 fn resolved(
     tables: &Tables,
     asked: &str,
-) -> Option<Result<(RecordRow<PreparedQuery>, Definition), String>> {
+) -> Option<Result<(RecordRow<PreparedQuery>, Definition), ResolveError>> {
     let row = queries::resolve(tables, asked)?;
     work::rendered(row.encoded_bytes());
     let rendered = read(&row).and_then(|query| {
         match (row.is_template(), row.id.eq_ignore_ascii_case(asked)) {
             (false, _) => Ok(query),
-            (true, true) => Err(
-                "prepared query templates can only be resolved up by name, not by ID".to_owned(),
-            ),
+            (true, true) => Err(ResolveError::TemplateById),
             (true, false) => {
                 work::compiled(usize::from(!query.template.regexp.is_empty()));
-                template::render(&query, asked)
+                Ok(template::render(&query, asked)?)
             }
         }
     });
     Some(rendered.map(|query| (row, query)))
 }
 
-fn read(row: &PreparedQuery) -> Result<Definition, String> {
-    let id = &row.id;
-    Definition::of(row).map_err(|error| format!("prepared query {id} cannot be read: {error}"))
+fn read(row: &PreparedQuery) -> Result<Definition, ResolveError> {
+    Definition::of(row).map_err(|error| ResolveError::Unreadable(row.id.clone(), error))
 }
 
 fn shown(row: &PreparedQuery, hide_token: bool) -> Shown {

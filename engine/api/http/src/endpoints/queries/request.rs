@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use curia_definitions::prepared::template::TemplateError;
 use curia_fsm::{catalog::check_meta, queries::QUERY_NAME_BYTES_MAX};
 use curia_query::{
     acl::HIDDEN,
@@ -170,7 +171,7 @@ pub(crate) fn check(query: &Definition) -> Result<(), HttpError> {
             query.template.regexp
         )));
     }
-    let in_go = in_go.map_err(|error| format!("Bad Regexp: {error}"));
+    let in_go = in_go.map_err(TemplateError::Regexp);
     in_go.and_then(|_| check_template(query)).map_err(|why| {
         let said = super::APPLY_FAILED;
         HttpError::internal(format!("{said}failed compiling template: {why}"))
@@ -205,7 +206,7 @@ fn problem(query: &Definition) -> Result<(), String> {
     if others && !failover.targets.is_empty() {
         return Err("Targets cannot be populated with NearestN or Datacenters".to_owned());
     }
-    check_meta("Node", &service.node_meta)?;
+    check_meta("Node", &service.node_meta).map_err(|why| why.to_string())?;
     match parse_duration(ttl) {
         _ if ttl.is_empty() => Ok(()),
         None => Err(format!("Bad DNS TTL '{ttl}': {}", duration_error(ttl))),

@@ -78,7 +78,7 @@ impl Guard {
             comparison.loses_management = !self.gets_initial_token(gateway).await?;
         }
         let checked = comparison.check(&self.accepted);
-        checked.map_err(|why| HttpError::new(StatusCode::CONFLICT, why))
+        checked.map_err(|why| HttpError::new(StatusCode::CONFLICT, why.to_string()))
     }
 
     /// Whether the leader would create the token of `acl.tokens.initial_management` after the restore.

@@ -267,7 +267,9 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
     let grace = call.params.get("grace").map(grace::parse).transpose()?;
     let grace = grace.filter(|_| purpose != Purpose::Rehearsal);
     let accepted = call.params.get(ACCEPT_LOSS).map(LossKind::parse_list);
-    let accepted = accepted.transpose().map_err(HttpError::bad)?;
+    let accepted = accepted
+        .transpose()
+        .map_err(|why| HttpError::bad(why.to_string()))?;
     call.acquire_for(Demand::Archive)?;
     let bytes_max = call.context.limits().archive_bytes_max;
     let workshop = ArchiveWorker::open().await.map_err(not_read)?;

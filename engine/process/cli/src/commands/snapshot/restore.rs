@@ -66,7 +66,7 @@ pub(super) fn run(flags: &Restore) -> Result<(), CliError> {
     let client = Client::new(&flags.client)?.with_timeout(TRANSFER_TIMEOUT);
     let mut query = Vec::from_iter(flags.grace.iter().map(|grace| pair("grace", grace)));
     if let Some(names) = &flags.accept_loss {
-        LossKind::parse_list(names).map_err(CliError)?;
+        LossKind::parse_list(names).map_err(|why| CliError(why.to_string()))?;
         query.push(pair(ACCEPT_LOSS, names));
     }
     let progress = Progress::on_terminal();

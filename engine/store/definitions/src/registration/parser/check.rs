@@ -69,7 +69,7 @@ pub(super) fn check_of_service(fields: &Fields<'_>) -> Option<CheckDefinition> {
 /// Refuses an id or a name that is too long.
 pub(super) fn limit_name(fields: &Fields<'_>, what: &str, text: &str) {
     if let Err(why) = check_name(what, text) {
-        fields.invalid(&why);
+        fields.invalid(&why.to_string());
     }
 }
 

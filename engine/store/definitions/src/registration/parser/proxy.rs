@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::{
-    fields::{Fields, Source, folded, undecodable},
+    fields::{FieldError, Fields, Source, folded, undecodable},
     service_fields,
 };
 
@@ -51,7 +51,7 @@ fn given(fields: &Fields<'_>, name: &'static str) -> Option<Value> {
 fn typed(
     fields: &Fields<'_>,
     part: Value,
-    read: fn(&Value) -> Result<Value, String>,
+    read: fn(&Value) -> Result<Value, FieldError>,
 ) -> Option<Value> {
     if part.as_object().is_some_and(|members| members.is_empty()) {
         return None;
@@ -59,7 +59,7 @@ fn typed(
     if fields.source == Source::Stored {
         return Some(part);
     }
-    let refuse = |why: String| fields.refuse(&undecodable(why.clone()), &why);
+    let refuse = |why: FieldError| fields.refuse(&undecodable(&why), &why.to_string());
     read(&part).map_err(refuse).ok()
 }
 

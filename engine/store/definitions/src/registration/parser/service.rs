@@ -77,7 +77,11 @@ fn validate(service: &ServiceDefinition, fields: &Fields<'_>) {
     };
     // Consul's message says "Node" of a service too.
     if let Err(why) = metadata::check("Node", &service.meta, reserved) {
-        fields.refuse_field("meta", &format!("Invalid Service Meta: {why}"), &why);
+        fields.refuse_field(
+            "meta",
+            &format!("Invalid Service Meta: {why}"),
+            &why.to_string(),
+        );
     }
     let count = service.tags.len();
     if count > TAGS_MAX {

@@ -9,6 +9,7 @@ use curia_state::Store;
 use wire::{Index, Uuid};
 
 use super::{DeregisterRequest, RegisterRequest, deregister, register};
+use crate::Refusal;
 
 fn uuid(n: u8) -> String {
     Uuid([n; 16]).to_string()
@@ -22,7 +23,7 @@ enum CatalogAction {
 }
 
 /// A command as the state machine carries it out.
-fn carry_out(store: &mut Store, index: u64, step: &CatalogAction) -> Result<(), String> {
+fn carry_out(store: &mut Store, index: u64, step: &CatalogAction) -> Result<(), Refusal> {
     let mut txn = store.begin();
     let done = match step {
         CatalogAction::Register(request) => register(&mut txn, Index(index), request),

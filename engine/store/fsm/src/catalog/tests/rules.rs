@@ -12,6 +12,7 @@ use wire::Index;
 
 use super::{CatalogAction, carry_out, uuid};
 use crate::{
+    Refusal,
     catalog::{
         CATALOG_NAME_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CatalogVerb, DeregisterRequest,
         META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX, RegisterRequest, check_op,
@@ -28,7 +29,7 @@ struct Rig {
 }
 
 impl Rig {
-    fn register(&mut self, request: RegisterRequest) -> Result<(), String> {
+    fn register(&mut self, request: RegisterRequest) -> Result<(), Refusal> {
         self.index += 1;
         carry_out(
             &mut self.store,
@@ -57,7 +58,7 @@ impl Rig {
         let before = self.store.digest();
         let why = self.register(request).expect_err("refused");
         assert_eq!(self.store.digest(), before);
-        why
+        why.to_string()
     }
 
     fn op<T>(&mut self, op: impl FnOnce(&mut Txn<'_>, Index) -> T) -> T {
@@ -180,7 +181,7 @@ fn requests_that_are_refused_are_refused_in_consuls_words() {
             .contains("check ID")
     );
     let nameless = rig.op(|txn, index| deregister(txn, index, &DeregisterRequest::default()));
-    assert_eq!(nameless, Err("Must provide node".to_owned()));
+    assert_eq!(nameless, Err("Must provide node".into()));
     // With a node that is known, no address is needed.
     rig.register(node("a")).expect("fine");
     let skip = RegisterRequest {
@@ -485,7 +486,7 @@ fn operations_of_transactions_answer_as_consuls() {
         |rig: &mut Rig, verb, given: Service| rig.op(|txn, at| service_op(txn, at, verb, &given));
     let checks =
         |rig: &mut Rig, verb, given: Check| rig.op(|txn, at| check_op(txn, at, verb, &given));
-    let text = |why: &str| Some(why.to_owned());
+    let text = |why: &str| Some(Refusal::from(why));
 
     assert_eq!(
         nodes(&mut rig, Get, node(0)).err(),
@@ -493,7 +494,7 @@ fn operations_of_transactions_answer_as_consuls() {
     );
     assert_eq!(
         services(&mut rig, Set, service(0, 1)).err(),
-        text("Missing node registration")
+        Some(Refusal::MissingNode)
     );
     let stale = text("failed to set node \"n\", index is stale");
     assert_eq!(nodes(&mut rig, Cas, node(7)).err(), stale, "there is none");

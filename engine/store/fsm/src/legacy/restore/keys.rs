@@ -16,7 +16,7 @@ use curia_state::{
 use wire::{Index, KvRowRef};
 
 use super::staged::Staged;
-use crate::{kv, sessions};
+use crate::{kv, restore::RestoreError, sessions};
 
 /// Iterates over the KV rows from before the restore, with one row of lookahead.
 struct Held {
@@ -55,17 +55,25 @@ impl Held {
 }
 
 /// Replaces the KV rows with the archive's. `staged` has already read the first of them.
-pub(super) fn replace(txn: &mut Txn<'_>, index: Index, staged: &mut Staged) -> Result<(), String> {
+pub(super) fn replace(
+    txn: &mut Txn<'_>,
+    index: Index,
+    staged: &mut Staged,
+) -> Result<(), RestoreError> {
     let mut held = Held::new(txn.tables());
     let mut last: Option<KvRow> = None;
     let mut scratch = Vec::new();
     while staged.table != 0 {
         if staged.table != Kvs::ID {
-            return Err("keys are not the last of the archive's rows".to_owned());
+            return Err(RestoreError::Rows(
+                "keys are not the last of the archive's rows".to_owned(),
+            ));
         }
-        let row = KvRow::decode(&staged.row).map_err(|error| error.to_string())?;
+        let row = KvRow::decode(&staged.row)?;
         if row.key().is_empty() || last.is_some_and(|last| last.key() >= row.key()) {
-            return Err("the archive's keys are not in their order".to_owned());
+            return Err(RestoreError::Rows(
+                "the archive's keys are not in their order".to_owned(),
+            ));
         }
         while let Some(gone) = held.take_if(|old| old.key() < row.key()) {
             kv::delete(txn, index, gone.key());

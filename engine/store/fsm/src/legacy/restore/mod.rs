@@ -36,7 +36,9 @@ use crate::{
     acl,
     command::{Described, Properties, growth::Growth, need::Need},
     legacy::locks::Locks,
-    restore::{RestoreStep, abort, is_under_way, keep, piecewise, restored_index, was_last},
+    restore::{
+        RestoreError, RestoreStep, abort, is_under_way, keep, piecewise, restored_index, was_last,
+    },
     rules, sessions,
     system::{LastRestore, RestoredIndex},
     usage,
@@ -60,7 +62,11 @@ impl Described for RestoreStep {
 }
 
 /// Applies a step at `index`. The transaction must be settled. On an error the caller must roll back.
-pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: &RestoreStep) -> Result<bool, String> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    index: Index,
+    step: &RestoreStep,
+) -> Result<bool, RestoreError> {
     match step {
         RestoreStep::Begin { id } => {
             txn.remove_prefix::<RestorePieces>(b"");
@@ -68,7 +74,9 @@ pub(crate) fn apply(txn: &mut Txn<'_>, index: Index, step: &RestoreStep) -> Resu
         }
         RestoreStep::Stage { id, number, bytes } => {
             if !is_under_way(txn.tables(), id) || *number == 0 {
-                return Err(format!("restore {id} is not under way: another has begun"));
+                return Err(RestoreError::Step(format!(
+                    "restore {id} is not under way: another has begun"
+                )));
             }
             keep(txn, id, *number, bytes.clone())?;
         }
@@ -101,9 +109,8 @@ fn commit(
     id: &str,
     servers: &[String],
     staged: &mut Staged,
-) -> Result<(), String> {
-    txn.try_set_system(LastRestore, &id, index)
-        .map_err(|error| error.to_string())?;
+) -> Result<(), RestoreError> {
+    txn.try_set_system(LastRestore, &id, index)?;
     // The level may have been raised since `Begin`.
     let protects = txn.has(Feature::RestoreLockDelays) && !mutant!(RestoreFreesLocks);
     let locks = protects.then(|| Locks::of(txn.tables()));
@@ -137,7 +144,7 @@ fn commit(
 }
 
 /// Rebuilds the `session_checks` table from the sessions.
-fn bind_all(txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
+fn bind_all(txn: &mut Txn<'_>, index: Index) -> Result<(), RestoreError> {
     txn.remove_prefix::<SessionChecks>(b"");
     let all = sessions::found(|each| {
         let mut cursor = txn.tables().sessions.view().cursor();

@@ -20,7 +20,10 @@ use wire::{Index, limits};
 
 use crate::{
     catalog::{nodes, rows},
-    restore::records::{Restored, depends_on_gossip, is_same},
+    restore::{
+        RestoreError,
+        records::{Restored, depends_on_gossip, is_same},
+    },
     sessions,
 };
 
@@ -34,10 +37,10 @@ macro_rules! records {
         pub(super) struct Records { $($field: Wanted<$Def>,)* }
 
         impl Records {
-            pub(super) fn take(&mut self, table: u16, bytes: &[u8]) -> Result<(), String> {
+            pub(super) fn take(&mut self, table: u16, bytes: &[u8]) -> Result<(), RestoreError> {
                 match table {
                     $($Def::ID => take::<$Def>(&mut self.$field, bytes),)*
-                    other => Err(format!("table {other} is not restored")),
+                    other => Err(RestoreError::Rows(format!("table {other} is not restored"))),
                 }
             }
 
@@ -47,7 +50,7 @@ macro_rules! records {
                 txn: &mut Txn<'_>,
                 index: Index,
                 servers: &[String],
-            ) -> Result<(), String> {
+            ) -> Result<(), RestoreError> {
                 end_others(txn, index, &self.sessions);
                 keep_servers(txn.tables(), servers, &mut self.nodes)?;
                 $(replace::<$Def, _>(txn, index, self.$field)?;)*
@@ -73,17 +76,16 @@ records! {
     acl_binding_rules: AclBindingRules,
 }
 
-fn take<D: TableDef>(wanted: &mut Wanted<D>, bytes: &[u8]) -> Result<(), String> {
-    let row = D::Row::decode(bytes).map_err(|error| error.to_string())?;
-    let fits = D::primary().keys_of(&row, &mut Default::default());
-    fits.map_err(|error| error.to_string())?;
+fn take<D: TableDef>(wanted: &mut Wanted<D>, bytes: &[u8]) -> Result<(), RestoreError> {
+    let row = D::Row::decode(bytes)?;
+    D::primary().keys_of(&row, &mut Default::default())?;
     wanted.insert(row.key().to_vec(), row);
     Ok(())
 }
 
 /// Replaces a table with the archive's. Deleted and changed rows are removed first, because new rows may
 /// reuse their unique names.
-fn replace<D, T>(txn: &mut Txn<'_>, index: Index, mut wanted: Wanted<D>) -> Result<(), String>
+fn replace<D, T>(txn: &mut Txn<'_>, index: Index, mut wanted: Wanted<D>) -> Result<(), RestoreError>
 where
     D: InSchema<Row = RecordRow<T>>,
     T: Restored,
@@ -112,8 +114,9 @@ where
         let mut record = T::clone(&row);
         let created = gone.get(&key).copied().unwrap_or(index.0);
         record.set_indexes(created, index.0);
-        txn.put_record::<D, _>(record)
-            .map_err(|error| format!("{:?} of table '{}': {error}", row.shown(), D::NAME))?;
+        txn.put_record::<D, _>(record).map_err(|error| {
+            RestoreError::Rows(format!("{:?} of table '{}': {error}", row.shown(), D::NAME))
+        })?;
     }
     txn.touch::<D>(index);
     Ok(())
@@ -140,7 +143,7 @@ fn keep_servers(
     tables: &Tables,
     servers: &[String],
     wanted: &mut Wanted<Nodes>,
-) -> Result<(), String> {
+) -> Result<(), RestoreError> {
     for server in servers.iter().filter_map(|id| nodes::by_id(tables, id)) {
         let has_its_id = |node: &Node| node.id.eq_ignore_ascii_case(&server.id);
         let Some(other) = wanted.get(server.key()).filter(|row| !has_its_id(row)) else {
@@ -158,9 +161,9 @@ fn keep_servers(
                 id: String::new(),
                 ..Node::clone(row)
             };
-            *row = RecordRow::new(former).map_err(|error| error.to_string())?;
+            *row = RecordRow::new(former)?;
         }
-        let row = RecordRow::new(node).map_err(|error| error.to_string())?;
+        let row = RecordRow::new(node)?;
         wanted.insert(row.key().to_vec(), row);
     }
     Ok(())
@@ -190,7 +193,7 @@ pub(super) fn end_endless(txn: &mut Txn<'_>, index: Index, servers: &[String]) {
 }
 
 /// Raises the index table's rows for nodes and services, and deletes the rows of those that were removed.
-pub(super) fn raise_names(txn: &mut Txn<'_>, index: Index) -> Result<(), String> {
+pub(super) fn raise_names(txn: &mut Txn<'_>, index: Index) -> Result<(), RestoreError> {
     let tables = txn.tables();
     // Maps each row name to whether its node or service exists.
     let mut named: BTreeMap<String, bool> = BTreeMap::new();
@@ -217,7 +220,9 @@ pub(super) fn raise_names(txn: &mut Txn<'_>, index: Index) -> Result<(), String>
     }) {}
     for (name, is_there) in named {
         if name.len() > limits::KEY_BYTES_MAX {
-            return Err("a node or service has too long a name".to_owned());
+            return Err(RestoreError::Rows(
+                "a node or service has too long a name".to_owned(),
+            ));
         }
         if is_there {
             txn.touch_named(name, index);

@@ -3,6 +3,8 @@
 use curia_state::{RecordRow, Tables, records::RestorePiece};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::restore::RestoreError;
+
 /// Length of a staged row's header: table id and row length.
 const HEADER_BYTES: usize = 6;
 
@@ -19,7 +21,12 @@ pub(super) struct Staged {
 
 impl Staged {
     /// Opens the staged rows of restore `id`. Fails if a piece is missing or the digest differs.
-    pub(super) fn new(tables: &Tables, id: &str, pieces: u64, digest: u64) -> Result<Self, String> {
+    pub(super) fn new(
+        tables: &Tables,
+        id: &str,
+        pieces: u64,
+        digest: u64,
+    ) -> Result<Self, RestoreError> {
         let mut found = Vec::new();
         let mut sum = Xxh3::new();
         let mut whole = true;
@@ -31,9 +38,9 @@ impl Staged {
             whole
         }) {}
         if !whole || found.len() as u64 != pieces.saturating_add(1) || sum.digest() != digest {
-            return Err(format!(
+            return Err(RestoreError::Step(format!(
                 "restore {id} is incomplete: another has begun, or a piece of it was lost"
-            ));
+            )));
         }
         Ok(Self {
             pieces: found,
@@ -45,8 +52,8 @@ impl Staged {
     }
 
     /// Reads the next row; false at the end.
-    pub(super) fn next(&mut self) -> Result<bool, String> {
-        let cut = || "the archive's rows end within one".to_owned();
+    pub(super) fn next(&mut self) -> Result<bool, RestoreError> {
+        let cut = || RestoreError::Rows("the archive's rows end within one".to_owned());
         if !self.fill(HEADER_BYTES) {
             self.table = 0;
             return match self.row.is_empty() {

@@ -22,7 +22,7 @@ use crate::{
     acl,
     catalog::{CATALOG_NAME_BYTES_MAX, rows},
     lookahead::GROUP_KEYS,
-    restore::{PIECE_BYTES, keep, records::Restored, staged::split_row},
+    restore::{PIECE_BYTES, RestoreError, keep, records::Restored, staged::split_row},
     sessions, usage,
 };
 
@@ -33,7 +33,7 @@ pub(super) fn piece(
     level: u32,
     progress: &Progress,
     piece: &[u8],
-) -> Result<(), String> {
+) -> Result<(), RestoreError> {
     let mut loader = Loader {
         txn: staged.begin(),
         live,
@@ -52,7 +52,9 @@ pub(super) fn piece(
         }
     }
     if rest.len() > 2 * limits::COMMAND_BYTES_MAX {
-        return Err("a row of the archive is too long".to_owned());
+        return Err(RestoreError::Rows(
+            "a row of the archive is too long".to_owned(),
+        ));
     }
     for (number, part) in (0..).zip(rest.chunks(PIECE_BYTES)) {
         keep(&mut loader.txn, "", number, part.to_vec())?;
@@ -90,7 +92,7 @@ impl Loader<'_> {
         self.live.kvs.prefetch_rows(&keys);
     }
 
-    fn row(&mut self, table: u16, bytes: &[u8]) -> Result<(), String> {
+    fn row(&mut self, table: u16, bytes: &[u8]) -> Result<(), RestoreError> {
         let index = Index(self.progress.index);
         match table {
             Kvs::ID => self.key(bytes)?,
@@ -125,23 +127,22 @@ impl Loader<'_> {
             AclAuthMethods::ID => drop(self.record::<AclAuthMethods, _>(bytes)?),
             AclBindingRules::ID => drop(self.record::<AclBindingRules, _>(bytes)?),
             SystemMetadatas::ID if Feature::LiveLocks.is_on(self.level) => {
-                let row = RecordRow::<SystemMetadata>::decode(bytes)
-                    .map_err(|error| error.to_string())?;
+                let row = RecordRow::<SystemMetadata>::decode(bytes)?;
                 super::lock_rows::load(&mut self.txn, &row)?;
             }
-            other => return Err(format!("table {other} is not restored")),
+            other => return Err(RestoreError::Rows(format!("table {other} is not restored"))),
         }
         Ok(())
     }
 
-    fn key(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let given = KvRow::fields_of(bytes).map_err(|error| error.to_string())?;
+    fn key(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
+        let given = KvRow::fields_of(bytes)?;
         let key = given.key;
         if key.is_empty() || self.txn.get::<Kvs>(key).is_some() {
-            return Err(format!(
+            return Err(RestoreError::Rows(format!(
                 "key \"{}\" is empty or occurs twice",
                 key.escape_ascii()
-            ));
+            )));
         }
         // A lock without a session could never be released, so it is dropped. Locks are looked up by the id as
         // the session record spells it.
@@ -160,40 +161,42 @@ impl Loader<'_> {
         let row = self.progress.key(wanted, live, &mut self.scratch)?;
         self.txn
             .put_over::<Kvs>(None, row)
-            .map_err(|error| error.to_string())
+            .map_err(RestoreError::from)
     }
 
     /// Loads the TTL of an earlier key. It starts after the switch, because no tick reaches the staged state.
-    fn ttl(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn ttl(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         if !Feature::KeyVerbs.is_on(self.level) {
-            return Err(format!(
+            return Err(RestoreError::Rows(format!(
                 "the snapshot has keys with a TTL, which need feature level {}; upgrade all servers, and end any hold of the level",
                 Feature::KeyVerbs.level()
-            ));
+            )));
         }
-        let given = PendingTtl::decode(bytes).map_err(|error| error.to_string())?;
+        let given = PendingTtl::decode(bytes)?;
         let is_valid = (1..=limits::KEY_TTL_MS_MAX).contains(&given.ttl_ms());
         let row = self.txn.get::<Kvs>(given.key());
         let Some(row) = row
             .filter(|row| is_valid && row.session().is_empty())
             .cloned()
         else {
-            return Err(format!(
+            return Err(RestoreError::Rows(format!(
                 "key \"{}\" has a TTL that is out of range, or is missing or locked",
                 given.key().escape_ascii()
-            ));
+            )));
         };
         self.txn.set_ttl(row, Index(0), given.ttl_ms());
         Ok(())
     }
 
-    fn record<D, T>(&mut self, bytes: &[u8]) -> Result<RecordRow<T>, String>
+    fn record<D, T>(&mut self, bytes: &[u8]) -> Result<RecordRow<T>, RestoreError>
     where
         D: InSchema<Row = RecordRow<T>>,
         T: Restored,
     {
-        let given = RecordRow::<T>::decode(bytes).map_err(|error| error.to_string())?;
-        let named = |why: String| format!("{:?} of table '{}': {why}", given.shown(), D::NAME);
+        let given = RecordRow::<T>::decode(bytes)?;
+        let named = |why: String| {
+            RestoreError::Rows(format!("{:?} of table '{}': {why}", given.shown(), D::NAME))
+        };
         let fits = D::primary().keys_of(&given, &mut Default::default());
         fits.map_err(|error| named(error.to_string()))?;
         if self.txn.get::<D>(given.key()).is_some() {
@@ -205,7 +208,10 @@ impl Loader<'_> {
         longest.restart_ttl();
         RecordRow::new(longest).map_err(|error| named(error.to_string()))?;
         let live = D::of(self.live).get(given.key());
-        let row = self.progress.record::<T>(&given, live).map_err(named)?;
+        let row = self
+            .progress
+            .record::<T>(&given, live)
+            .map_err(|error| named(error.to_string()))?;
         let put = self.txn.put_over::<D>(None, row.clone());
         put.map_err(|error| named(error.to_string()))?;
         Ok(row)
@@ -213,8 +219,8 @@ impl Loader<'_> {
 
     /// Loads a row of the index table that is not derived: the record of a deleted initial management token, or else
     /// the index of the ACL bootstrap.
-    fn index_row(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let given = IndexRow::decode(bytes).map_err(|error| error.to_string())?;
+    fn index_row(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
+        let given = IndexRow::decode(bytes)?;
         if Feature::DeletedInitialToken.is_on(self.level) && acl::initial::is_record(given.key()) {
             let name = String::from_utf8_lossy(given.key());
             self.txn.touch_named(name, Index(self.progress.index));
@@ -231,9 +237,11 @@ impl Loader<'_> {
 }
 
 /// Refuses names that are too long for a row of the index table.
-fn check_names(names: &[&str]) -> Result<(), String> {
+fn check_names(names: &[&str]) -> Result<(), RestoreError> {
     match names.iter().all(|it| it.len() <= CATALOG_NAME_BYTES_MAX) {
         true => Ok(()),
-        false => Err("a node or service has too long a name".to_owned()),
+        false => Err(RestoreError::Rows(
+            "a node or service has too long a name".to_owned(),
+        )),
     }
 }

@@ -11,7 +11,7 @@ use curia_state::{
 use wire::Index;
 
 use crate::{
-    restore::stage,
+    restore::{RestoreError, stage},
     sessions::shards::Holder,
     system::{ArchivedSession, ForeignArchive, SystemRow},
 };
@@ -37,7 +37,7 @@ fn stage_row(row: impl SystemRow, value: String, bytes: &mut Vec<u8>) {
 }
 
 /// Loads one of these rows, and refuses any other system row.
-pub(super) fn load(staged: &mut Txn<'_>, row: &SystemMetadata) -> Result<(), String> {
+pub(super) fn load(staged: &mut Txn<'_>, row: &SystemMetadata) -> Result<(), RestoreError> {
     let loaded = if row.key == ForeignArchive.key() {
         staged.try_set_system(ForeignArchive, &(), Index(0))
     } else if let Some(holder) = Json::<Holder>::decode(&row.value)
@@ -45,7 +45,10 @@ pub(super) fn load(staged: &mut Txn<'_>, row: &SystemMetadata) -> Result<(), Str
     {
         staged.try_set_system(ArchivedSession(&holder.id), &holder, Index(0))
     } else {
-        return Err(format!("the system row {:?} is not restored", row.key));
+        return Err(RestoreError::Rows(format!(
+            "the system row {:?} is not restored",
+            row.key
+        )));
     };
-    loaded.map_err(|error| error.to_string())
+    loaded.map_err(RestoreError::from)
 }

@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 pub use switch::replaced_index;
 use wire::{Command, Index, RecordCommand, RecordKind};
 
-use super::{keep, was_last};
+use super::{RestoreError, keep, was_last};
 use crate::{
     Feature, Outcome,
     command::{Described, Properties, Sender, growth::Growth, need::Need},
@@ -158,7 +158,7 @@ impl Rehearsal {
     ///
     /// # Errors
     /// The conflict, with the name of the record.
-    pub fn load(&mut self, piece: &[u8]) -> Result<u64, String> {
+    pub fn load(&mut self, piece: &[u8]) -> Result<u64, RestoreError> {
         let progress = Progress {
             id: String::new(),
             keeps_indexes: false,
@@ -206,7 +206,7 @@ pub(crate) struct Staged {
 
 impl Staged {
     /// The restore that was in progress in a Raft snapshot, if any. Fails if `staged` does not belong to `live`.
-    pub(crate) fn resume(live: &Tables, staged: Tables) -> Result<Option<Self>, String> {
+    pub(crate) fn resume(live: &Tables, staged: Tables) -> Result<Option<Self>, RestoreError> {
         let progress = Progress::of(live);
         let (found, expected) = (row_count(&staged), progress.as_ref().map(|it| it.rows));
         match expected.unwrap_or(0) {
@@ -214,7 +214,9 @@ impl Staged {
                 store: Store::with_tables(staged),
                 progress,
             })),
-            rows => Err(format!("a restore has staged {rows} rows, not {found}")),
+            rows => Err(RestoreError::Step(format!(
+                "a restore has staged {rows} rows, not {found}"
+            ))),
         }
     }
 }
@@ -264,7 +266,7 @@ fn try_apply(
     staged: &mut Option<Staged>,
     index: Index,
     step: StagedStep,
-) -> Result<bool, String> {
+) -> Result<bool, RestoreError> {
     let (StagedStep::Open { id, .. } | StagedStep::Load { id, .. } | StagedStep::Switch { id, .. }) =
         &step;
     if was_last(live.tables(), id) {
@@ -328,9 +330,11 @@ fn plan(
     last_index: u64,
     cluster_index: u64,
     reserve: u64,
-) -> Result<Progress, String> {
+) -> Result<Progress, RestoreError> {
     if id.len() > ID_BYTES_MAX {
-        return Err(format!("a restore's id is over {ID_BYTES_MAX} bytes"));
+        return Err(RestoreError::Step(format!(
+            "a restore's id is over {ID_BYTES_MAX} bytes"
+        )));
     }
     let keeps_indexes = last_index > cluster_index.max(index.0 - 1);
     let index = match keeps_indexes {
@@ -338,9 +342,9 @@ fn plan(
         false => (index.0.saturating_add(reserve)).max(last_index.saturating_add(1)),
     };
     if index > RESTORED_INDEX_MAX {
-        return Err(format!(
+        return Err(RestoreError::Step(format!(
             "the restore needs index {index}, which is over the limit of {RESTORED_INDEX_MAX} (2^53); nothing was changed"
-        ));
+        )));
     }
     Ok(Progress {
         id,
@@ -357,21 +361,23 @@ fn in_progress<'s>(
     staged: &'s mut Option<Staged>,
     id: &str,
     index: Index,
-) -> Result<&'s mut Staged, String> {
+) -> Result<&'s mut Staged, RestoreError> {
     let Some(ours) = staged.as_mut().filter(|it| it.progress.id == id) else {
-        return Err(format!(
+        return Err(RestoreError::Step(format!(
             "restore {id} is not under way: another has begun, or it timed out"
-        ));
+        )));
     };
     if !ours.progress.keeps_indexes && index.0 > ours.progress.index {
-        return Err(format!(
+        return Err(RestoreError::Step(format!(
             "restore {id} cannot complete: other writes have passed its reserved index {}; restore again with fewer concurrent writes",
             ours.progress.index
-        ));
+        )));
     }
     Ok(ours)
 }
 
-fn incomplete(id: &str) -> String {
-    format!("restore {id} is incomplete: a piece of it is missing")
+fn incomplete(id: &str) -> RestoreError {
+    RestoreError::Step(format!(
+        "restore {id} is incomplete: a piece of it is missing"
+    ))
 }

@@ -4,7 +4,10 @@ use curia_state::{KvRow, RecordRow};
 use wire::{Index, KvRowRef};
 
 use super::Progress;
-use crate::restore::records::{Restored, is_same};
+use crate::restore::{
+    RestoreError,
+    records::{Restored, is_same},
+};
 
 impl Progress {
     /// The staged form of a key whose live row is `live`.
@@ -13,7 +16,7 @@ impl Progress {
         wanted: KvRowRef<'_>,
         live: Option<&KvRow>,
         scratch: &mut Vec<u8>,
-    ) -> Result<KvRow, String> {
+    ) -> Result<KvRow, RestoreError> {
         let with = |create, modify| KvRowRef {
             create_index: Index(create),
             modify_index: Index(modify),
@@ -38,7 +41,7 @@ impl Progress {
         &self,
         wanted: &T,
         live: Option<&RecordRow<T>>,
-    ) -> Result<RecordRow<T>, String> {
+    ) -> Result<RecordRow<T>, RestoreError> {
         let (create, modify) = match live {
             _ if self.keeps_indexes => (
                 self.kept(wanted.create_index())?,
@@ -51,18 +54,18 @@ impl Progress {
         let mut record = wanted.clone();
         record.set_indexes(create, modify);
         record.restart_ttl();
-        RecordRow::new(record).map_err(|error| error.to_string())
+        RecordRow::new(record).map_err(RestoreError::from)
     }
 
     /// An index of the archive. As in Consul, a missing one is the archive's last.
-    pub(super) fn kept(&self, index: u64) -> Result<u64, String> {
+    pub(super) fn kept(&self, index: u64) -> Result<u64, RestoreError> {
         match index {
             0 => Ok(self.index),
             index if index <= self.index => Ok(index),
-            index => Err(format!(
+            index => Err(RestoreError::Rows(format!(
                 "a row has index {index}, which is above the archive's last index {}",
                 self.index
-            )),
+            ))),
         }
     }
 }

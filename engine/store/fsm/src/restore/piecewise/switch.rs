@@ -24,7 +24,10 @@ use crate::{
         nodes,
     },
     index_gap,
-    restore::records::{depends_on_gossip, rows},
+    restore::{
+        RestoreError,
+        records::{depends_on_gossip, rows},
+    },
     rules, sessions,
     system::{LastRestore, ReplacedIndex},
 };
@@ -60,7 +63,7 @@ pub(super) fn prepare(
     ours: &mut Staged,
     index: Index,
     servers: &[String],
-) -> Result<Index, String> {
+) -> Result<Index, RestoreError> {
     let to = match ours.progress.keeps_indexes {
         true => index.max(Index(ours.progress.index + 1)),
         false => Index(ours.progress.index),
@@ -80,7 +83,7 @@ pub(super) fn prepare(
     }
     if mutant!(RestoreKeepsKeys) {
         for row in rows(&live.kvs.view(), |row| txn.get::<Kvs>(row.key()).is_none()) {
-            txn.put::<Kvs>(row).map_err(|error| error.to_string())?;
+            txn.put::<Kvs>(row)?;
         }
     }
     txn.commit();
@@ -93,7 +96,7 @@ fn keep_server(
     staged: &mut Txn<'_>,
     modify_index: Index,
     server: &RecordRow<Node>,
-) -> Result<(), String> {
+) -> Result<(), RestoreError> {
     let named = staged.get::<Nodes>(server.key()).cloned();
     let Some(other) = named.filter(|node| !node.id.eq_ignore_ascii_case(&server.id)) else {
         return Ok(());
@@ -112,7 +115,7 @@ fn keep_server(
     for mut node in former.into_iter().chain([node]) {
         node.modify_index = modify_index.0;
         let put = staged.put_record::<Nodes, _>(node);
-        put.map_err(|error| format!("node {:?}: {error}", server.node))?;
+        put.map_err(|error| RestoreError::Rows(format!("node {:?}: {error}", server.node)))?;
     }
     Ok(())
 }

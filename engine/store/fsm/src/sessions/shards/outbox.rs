@@ -15,7 +15,7 @@ use wire::Index;
 
 use super::{Cursor, Holder, Message, OutboxStep};
 use crate::{
-    restore, rules, sessions,
+    Refusal, restore, rules, sessions,
     system::{OutboxMessage, SessionOutbox, SystemRow},
 };
 
@@ -82,7 +82,7 @@ fn message(tables: &Tables, number: u64) -> Option<Message> {
 }
 
 /// Appends the message of a new session. Fails if the outbox is full.
-pub(crate) fn created(txn: &mut Txn<'_>, index: Index, session: &Session) -> Result<(), String> {
+pub(crate) fn created(txn: &mut Txn<'_>, index: Index, session: &Session) -> Result<(), Refusal> {
     let Some(outbox) = get(txn.tables()) else {
         return Ok(());
     };
@@ -90,7 +90,7 @@ pub(crate) fn created(txn: &mut Txn<'_>, index: Index, session: &Session) -> Res
         return Err(format!(
             "no session can be created: {OUTBOX_MESSAGES_MAX} changes of sessions have not reached every shard; \
              check that each shard has a leader, and try again"
-        ));
+        ).into());
     }
     let holder = rules::new_holder(txn, session);
     append(txn, index, outbox, &Message::Created(holder));
