@@ -47,6 +47,7 @@ mod token;
 mod transfer;
 mod txn;
 mod txn_args;
+mod txn_result;
 pub mod verb;
 mod watch;
 mod watch_cursor;
@@ -86,8 +87,9 @@ pub use row_counts::RowCounts;
 pub use token::Token;
 #[cfg(feature = "peers")]
 pub use transfer::{EntriesChunk, EntriesFetch, SnapshotChunk, SnapshotFetch, WireEntry};
-pub use txn::{TxnError, TxnErrorCode, TxnOp, TxnOps, TxnResult};
+pub use txn::{TxnOp, TxnOps};
 pub use txn_args::{Addition, Ttl, TxnArgs};
+pub use txn_result::{TxnError, TxnErrorCode, TxnResult};
 pub use verb::TxnVerb;
 pub use watch::{ChangeOp, Cursor, KvChange, KvChanges, WatchFrom};
 pub use watch_cursor::{InvalidCursor, WatchCursor, WatchPlace, WatchedKeys};

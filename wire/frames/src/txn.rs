@@ -1,14 +1,13 @@
-//! The operations and results of a KV transaction.
+//! The operations of a KV transaction.
 //!
 //! A transaction applies up to [`limits::TXN_OPS_MAX`] operations on keys, all or none (Consul
 //! `/v1/txn`). They are encoded as KV commands, with additional verbs numbered after those of [`KvVerb`](crate::KvVerb).
 //! Decoding checks every operation and copies none: they are read in place when they are applied.
 
-use bytes::Bytes;
 use flatbuffers::WIPOffset;
 
 use crate::{
-    KvRow, RowCounts, TxnArgs, TxnVerb, WireError,
+    TxnArgs, TxnVerb, WireError,
     codec::{self, Builder},
     generated::wire as fb,
     limits,
@@ -20,8 +19,6 @@ use crate::{
 pub(crate) const WHAT: &str = "transaction";
 /// An operation is a table with a key at least, and the offset to it.
 pub(crate) const OP_BYTES_MIN: usize = 16;
-/// An error is a table with a message, and the offset to it.
-const ERROR_BYTES_MIN: usize = 16;
 
 /// The fields of one operation as they are encoded, borrowing from the bytes they were decoded from.
 ///
@@ -308,113 +305,4 @@ fn build_op(builder: &mut Builder, op: &TxnOp<'_>) -> WIPOffset<fb::KvCommand<'s
         args: op.verb.has_args().then(|| op.args.build(builder)),
     };
     fb::KvCommand::create(builder, &args)
-}
-
-/// The cause of a [`TxnError`], for code that acts on it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[repr(u8)]
-#[non_exhaustive]
-pub enum TxnErrorCode {
-    /// Any other cause, or a code of a later release.
-    #[default]
-    Other = 0,
-    /// The condition of a check-and-set, a check, a lock or an unlock did not hold.
-    Conflict = 1,
-    /// The key of a get or an expire does not exist.
-    NotFound = 2,
-    /// The value to add to is not a decimal int64.
-    NotANumber = 3,
-    /// The sum is outside its bounds, or overflows.
-    OutOfBounds = 4,
-    /// The key would have both a TTL and a lock.
-    TtlWithLock = 5,
-    /// The result is over [`limits::TXN_ROWS_BYTES_MAX`].
-    TooLarge = 6,
-}
-
-impl TxnErrorCode {
-    /// Every code, in the order of their numbers.
-    pub const ALL: [Self; 7] = [
-        Self::Other,
-        Self::Conflict,
-        Self::NotFound,
-        Self::NotANumber,
-        Self::OutOfBounds,
-        Self::TtlWithLock,
-        Self::TooLarge,
-    ];
-}
-
-/// Why one operation failed, and with it the transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TxnError {
-    /// Position of the operation, from 0.
-    pub op: u32,
-    /// Consul's error message.
-    pub what: String,
-    /// The cause.
-    pub code: TxnErrorCode,
-}
-
-/// The result of a transaction. If there are errors, nothing was changed and there are no rows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TxnResult {
-    /// The rows read and written, in the order of the operations; those written come without
-    /// their values, except that of an addition.
-    pub rows: Vec<KvRow>,
-    /// Every operation that failed.
-    pub errors: Vec<TxnError>,
-    /// How many of the rows each operation has. Empty if there are errors.
-    pub row_counts: RowCounts,
-}
-
-impl TxnResult {
-    pub(crate) fn read(bytes: &Bytes, result: &fb::TxnResult<'_>) -> Result<Self, WireError> {
-        let rows = KvRow::read_all(bytes, result.rows())?;
-        let errors = codec::elements(WHAT, bytes, result.errors(), ERROR_BYTES_MIN)?
-            .map(|error| {
-                let code = TxnErrorCode::ALL.get(usize::from(error.code()));
-                Ok(TxnError {
-                    code: code.copied().unwrap_or_default(),
-                    op: error.op(),
-                    what: codec::text("what", error.what(), limits::MESSAGE_BYTES_MAX)?,
-                })
-            })
-            .collect::<Result<_, WireError>>()?;
-        let counts = result.row_counts().unwrap_or_default();
-        codec::at_most("operations", counts.len(), limits::TXN_OPS_MAX)?;
-        let row_counts = counts.iter().map(|rows| rows as usize).collect();
-        Ok(Self {
-            rows,
-            errors,
-            row_counts,
-        })
-    }
-
-    pub(crate) fn build(&self, builder: &mut Builder) -> WIPOffset<fb::TxnResult<'static>> {
-        let rows = crate::reply::build_row_list(builder, self.rows.iter().map(KvRow::with_ttl));
-        let errors: Vec<_> = self
-            .errors
-            .iter()
-            .map(|error| {
-                let what = codec::cut(&error.what, limits::MESSAGE_BYTES_MAX);
-                let what = Some(builder.create_string(what));
-                let args = fb::TxnErrorArgs {
-                    op: error.op,
-                    what,
-                    code: error.code as u8,
-                };
-                fb::TxnError::create(builder, &args)
-            })
-            .collect();
-        let errors = Some(builder.create_vector(&errors));
-        let args = fb::TxnResultArgs {
-            rows: Some(rows),
-            errors,
-            row_counts: (!self.row_counts.is_empty()).then(|| {
-                builder.create_vector_from_iter(self.row_counts.iter().map(|rows| rows as u32))
-            }),
-        };
-        fb::TxnResult::create(builder, &args)
-    }
 }
