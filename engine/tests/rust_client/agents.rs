@@ -101,8 +101,8 @@ fn consuls_variables_lead_to_a_client_agent_by_tcp_tls_and_a_unix_socket() {
 #[test]
 fn an_agent_that_refuses_the_upgrade_fails_the_connect() {
     for (status, cause) in [
-        (404, "curia 0.9 or later"),
-        (501, "curia 0.9 or later"),
+        (404, "curia 0.10 or later"),
+        (501, "curia 0.10 or later"),
         (403, "status 403: no"),
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -123,7 +123,7 @@ impl Attempt {
         match status {
             101 => Ok(socket),
             404 | 501 => Err(Failed::Refusal(format!(
-                "it lacks the native protocol (status {status}): give the address of an agent of curia 0.9 or later"
+                "it lacks the native protocol (status {status}): give the address of an agent of curia 0.10 or later"
             ))),
             408 | 429 | 500.. => {
                 let cluster = affiliation.map(|affiliation| Answer::new(affiliation, false));

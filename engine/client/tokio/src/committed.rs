@@ -17,7 +17,7 @@ pub struct Committed {
 impl Committed {
     /// The rows of the operation at position `op`, from 0. A deletion, and a check that a key does not exist, have none.
     ///
-    /// `None` if there is no such operation, or if a server of curia 0.9 has answered, which does not tell them apart.
+    /// `None` if there is no such operation.
     pub fn rows_of(&self, op: usize) -> Option<&[KvRow]> {
         let mut counts = self.counts.iter();
         let before: usize = counts.by_ref().take(op).sum();

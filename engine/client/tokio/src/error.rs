@@ -47,16 +47,6 @@ impl Error {
         }
     }
 
-    /// For a request that release 0.9 lacks, which it refuses only as malformed.
-    pub(crate) fn with_release_hint(mut self) -> Self {
-        if let Self::Refused(failure) = &mut self
-            && failure.kind == FailureKind::Invalid
-        {
-            failure.message += " (if an agent runs curia 0.9, upgrade it: it lacks TTLs, counters, appends and ranges)";
-        }
-        self
-    }
-
     /// Whether ACLs or the agent's `http_config` have refused the request.
     pub(crate) fn is_denial(&self) -> bool {
         matches!(self, Self::Refused(failure) if failure.kind == FailureKind::Forbidden)

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use curia_wire::{KvRange, KvRow, QueryBody, Reply, ReplyBody, Select};
 
 use crate::{
-    Client, Error, Result,
+    Client, Result,
     error::unexpected_reply,
     hidden::{least_key, listed},
 };
@@ -113,7 +113,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] in place of 0, if the token may not read the prefix itself.
+    /// [`Error::Refused`](crate::Error::Refused) in place of 0, if the token may not read the prefix itself.
     pub async fn count(&self, range: Range) -> Result<u64> {
         let range = range.limit(0);
         let prefix = &range.query.prefix;
@@ -129,7 +129,6 @@ impl Client {
     }
 
     async fn query_range(&self, range: &Range, select: Select) -> Result<Reply> {
-        let reply = self.query(QueryBody::KvRange(range.to_query(select))).await;
-        reply.map_err(Error::with_release_hint)
+        self.query(QueryBody::KvRange(range.to_query(select))).await
     }
 }

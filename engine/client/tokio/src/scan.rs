@@ -53,8 +53,8 @@ impl Scan {
 
     /// After the stream's end, the cursor from which a watch of the prefix has exactly the later changes.
     ///
-    /// There is none after an error, for a range with bounds, a limit or a reverse order, for a prefix that spans
-    /// the shards of curia 0.9, and if the server's watches are switched off.
+    /// There is none after an error, for a range with bounds, a limit or a reverse order, and if the server's watches
+    /// are switched off.
     pub fn cursor(&self) -> Option<&WatchCursor> {
         self.cursor.as_ref()
     }
@@ -180,8 +180,7 @@ async fn open_parts(client: &Client, range: &KvRange) -> Result<Vec<Part>> {
     let whole = requests::query(client.mode, QueryBody::KvRange(Box::new(range.clone())));
     let shard = Encoded::query(&whole, client.placement())?.shard();
     if range.range() != KeyRange::default() {
-        let part = Part::open(client, shard, whole, None).await;
-        return Ok(vec![part.map_err(Error::with_release_hint)?]);
+        return Ok(vec![Part::open(client, shard, whole, None).await?]);
     }
     let of_shard = client.placement().spans_shards(&range.prefix);
     let watch = |from| {
@@ -202,13 +201,8 @@ async fn open_parts(client: &Client, range: &KvRange) -> Result<Vec<Part>> {
     for number in shards {
         let now = Some(watch(WatchFrom::Now));
         match Part::open(client, ShardId(number), watch(WatchFrom::Rows), now).await {
-            // Release 0.9 has no cursor for a prefix that spans shards, and a server without a history has none at all.
-            Err(Error::Refused(failure))
-                if matches!(
-                    failure.kind,
-                    FailureKind::SpansShards | FailureKind::Invalid
-                ) =>
-            {
+            // A server without a history has no cursor.
+            Err(Error::Refused(failure)) if failure.kind == FailureKind::Invalid => {
                 let list = requests::list(&range.prefix, client.mode);
                 return Ok(vec![Part::open(client, shard, list, None).await?]);
             }

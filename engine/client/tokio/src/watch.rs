@@ -96,8 +96,7 @@ pub struct Update {
     /// False if the watch has reached no leader for 10 s, or a stale one is at a server without a leader. Changes may
     /// then be late. The watch keeps trying, and [`Client::states`] has the cause.
     pub has_leader: bool,
-    /// Where to [resume](Watch::after). It is absent unless `is_last` is set, before the first state, and while a server
-    /// of release 0.9 can give only states.
+    /// Where to [resume](Watch::after). It is absent unless `is_last` is set, and before the first state.
     pub cursor: Option<WatchCursor>,
 }
 

@@ -8,15 +8,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use curia_wire::{Reply, WatchCursor, WatchedKeys};
+use curia_wire::{Index, Reply, WatchCursor, WatchedKeys};
 use tokio::time::{Sleep, sleep};
 
 use super::{
     Event, Update, Watch,
-    queries::{Queries, Start, State, changes, spans_shards},
+    queries::{Queries, State, changes},
     tracker::Tracker,
 };
-use crate::{Client, Error, Result, client::Seen, stream::Source};
+use crate::{Client, Error, Result, stream::Source};
 
 /// The time without an answer after which a watch says that it has no leader.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -66,9 +66,7 @@ pub(super) struct Follower {
     parts: Vec<Asking>,
     /// The part that had the last reply.
     turn: usize,
-    start: Option<Pending<Start>>,
-    /// The last state, if it was a [`Start::Listing`].
-    listed: Option<(State, Seen)>,
+    start: Option<Pending<(State, WatchCursor)>>,
 }
 
 impl Follower {
@@ -85,7 +83,6 @@ impl Follower {
             parts: Vec::new(),
             turn: 0,
             start: None,
-            listed: None,
         };
         if let Some(cursor) = watch.after {
             follower.follow_from(cursor, false, None);
@@ -101,8 +98,7 @@ impl Follower {
             told_at,
         };
         self.parts = shards.iter().map(asking).collect();
-        let key = self.queries.is_key.then(|| self.queries.prefix.clone());
-        self.tracker = Tracker::new(cursor, shards, key, is_absent);
+        self.tracker = Tracker::new(cursor, shards, self.queries.is_key, is_absent);
     }
 
     fn start_over(&mut self) {
@@ -114,32 +110,22 @@ impl Follower {
         if self.queries.is_key && self.queries.prefix.is_empty() {
             return Err(Error::Invalid("the key is empty".into()));
         }
-        let seen = self.listed.as_ref().map_or(Seen::default(), |last| last.1);
-        let start = || Pending::new(self.queries.clone().start(seen));
+        let start = || Pending::new(self.queries.clone().start());
         let start = self.start.get_or_insert_with(start);
         let answer = poll_fn(|cx| start.poll(cx)).await;
-        let mut update = Update::at(self.queries.shards()[0], seen.index, None);
+        let mut update = Update::at(self.queries.shards()[0], Index(0), None);
         let Some(answer) = answer else {
             update.has_leader = false;
             return Ok(update);
         };
         self.start = None;
         match answer {
-            Ok(Start::At(state, cursor)) => {
+            Ok((state, cursor)) => {
                 update.index = cursor.0[0].index();
                 update.cursor = Some(cursor.clone());
-                self.listed = None;
                 self.follow_from(cursor, state.rows.is_empty(), Some(Instant::now()));
                 update.is_filtered = state.is_filtered;
                 update.event = Some(Event::State(state.rows));
-            }
-            Ok(Start::Listing(state, seen)) => {
-                update.index = seen.index;
-                if self.listed.as_ref().is_none_or(|last| last.0 != state) {
-                    update.is_filtered = state.is_filtered;
-                    update.event = Some(Event::State(state.rows.clone()));
-                }
-                self.listed = Some((state, seen));
             }
             Err(error) if error.is_transient() => update.has_leader = false,
             Err(error) => return Err(error),
@@ -179,13 +165,7 @@ impl Follower {
             return Ok(());
         };
         part.query = None;
-        let reply = match reply {
-            Err(error) if spans_shards(&error) => {
-                self.start_over();
-                return Ok(());
-            }
-            reply => reply?,
-        };
+        let reply = reply?;
         let changes = changes(reply.body)?;
         // A leader is behind the cursor only if an outage recovery has cut the log.
         let is_cut = !self.queries.is_stale() && reply.index < tracker.next(at).1.index;

@@ -5,25 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use curia_client_core::requests;
 use curia_wire::{
-    Cursor, FailureKind, Index, KvChanges, KvRow, QueryBody, ReadMode, Reply, ReplyBody, ShardId,
-    WatchCursor, WatchFrom, WatchPlace, WatchedKeys,
+    Cursor, Index, KvChanges, KvRow, QueryBody, ReadMode, Reply, ReplyBody, ShardId, WatchCursor,
+    WatchFrom, WatchPlace, WatchedKeys,
 };
-use tokio::{
-    select,
-    time::{sleep, timeout},
-};
+use tokio::{select, time::timeout};
 
-use crate::{
-    Client, Error, Result, client::Seen, error::unexpected_reply, hidden::check_readable,
-    stream::Backoff,
-};
+use crate::{Client, Result, error::unexpected_reply, hidden::check_readable, stream::Backoff};
 
 /// How long a query waits for a change. Each reply moves the cursor, so a quiet watch stays within the history.
 const WAIT: Duration = Duration::from_secs(8);
 /// When a waiting query is given up for one that does not wait. After a reconnect it would wait anew.
 const WAIT_MAX: Duration = Duration::from_secs(9);
-/// Before a listing that may return at once, as that of a missing key does after every other write.
-const LISTING_PAUSE: Duration = Duration::from_millis(25);
 
 /// What a watch asks for.
 #[derive(Clone)]
@@ -36,18 +28,10 @@ pub(super) struct Queries {
 }
 
 /// The rows that a watch starts with.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Default)]
 pub(super) struct State {
     pub rows: Vec<KvRow>,
     pub is_filtered: bool,
-}
-
-/// A state, and how the watch goes on from it.
-pub(super) enum Start {
-    /// Changes follow from this cursor.
-    At(State, WatchCursor),
-    /// The server gives no changes of these keys, because it is of release 0.9 and they may span shards.
-    Listing(State, Seen),
 }
 
 impl Queries {
@@ -68,20 +52,15 @@ impl Queries {
         !self.is_key && self.client.placement().spans_shards(&self.prefix)
     }
 
-    /// The rows of all shards. `listed` is the position of the last [`Start::Listing`], after which the next one waits.
-    pub async fn start(self, listed: Seen) -> Result<Start> {
+    /// The rows of all shards, and the cursor from which changes follow.
+    pub async fn start(self) -> Result<(State, WatchCursor)> {
         let mut state = State::default();
         let mut places = Vec::new();
         for shard in self.shards() {
-            match self.rows(shard).await {
-                Ok((found, place)) => {
-                    state.rows.extend(found.rows);
-                    state.is_filtered |= found.is_filtered;
-                    places.push(place);
-                }
-                Err(error) if spans_shards(&error) => return self.list(listed).await,
-                Err(error) => return Err(error),
-            }
+            let (found, place) = self.rows(shard).await?;
+            state.rows.extend(found.rows);
+            state.is_filtered |= found.is_filtered;
+            places.push(place);
         }
         if state.rows.is_empty() && !self.is_key {
             state.is_filtered = self
@@ -90,7 +69,7 @@ impl Queries {
                 .await?;
         }
         state.rows.sort_by(|one, other| one.key.cmp(&other.key));
-        Ok(Start::At(state, WatchCursor(places)))
+        Ok((state, WatchCursor(places)))
     }
 
     /// Rows do not name their origin, so it is read before and after them.
@@ -113,9 +92,7 @@ impl Queries {
             check_readable(&self.prefix, &reply)?;
         }
         let is_filtered = (reply.filtered || reply.nothing_readable) && !self.is_key;
-        let mut rows = requests::rows(reply)?.value;
-        // Release 0.9 answers for an exact key as for a prefix.
-        rows.retain(|row| !self.is_key || row.key == self.prefix);
+        let rows = requests::rows(reply)?.value;
         Ok(State { rows, is_filtered })
     }
 
@@ -132,18 +109,6 @@ impl Queries {
 
     async fn origin(&self, shard: ShardId) -> Result<u64> {
         Ok(changes(self.ask(shard, WatchFrom::Now).await?.body)?.origin)
-    }
-
-    async fn list(&self, mut seen: Seen) -> Result<Start> {
-        let query = if self.is_key {
-            requests::get
-        } else {
-            requests::list
-        };
-        sleep(LISTING_PAUSE).await;
-        let body = query(&self.prefix, self.client.mode).body;
-        let reply = self.client.wait(body, &mut seen, WAIT).await?;
-        Ok(Start::Listing(self.state(reply)?, seen))
     }
 
     /// The next changes of a shard. With `waits`, the server holds the query until there are any.
@@ -189,11 +154,6 @@ impl Queries {
             of_shard: self.spans(),
         }
     }
-}
-
-/// Whether the server has refused a watch because its keys may lie in several shards.
-pub(super) fn spans_shards(error: &Error) -> bool {
-    matches!(error, Error::Refused(failure) if failure.kind == FailureKind::SpansShards)
 }
 
 pub(super) fn changes(body: ReplyBody) -> Result<KvChanges> {

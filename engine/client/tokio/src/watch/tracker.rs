@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use curia_wire::{
     ChangeOp, Cursor, KvChange, KvChanges, Placement, ShardId, WatchCursor, WatchedKeys,
 };
@@ -18,8 +17,8 @@ pub(super) struct Tracker {
     /// After everything that was yielded.
     cursor: WatchCursor,
     parts: Vec<Part>,
-    /// The key of an exact watch.
-    key: Option<Bytes>,
+    /// Whether the watch is of one key.
+    is_exact: bool,
     /// Whether that key is known not to exist.
     is_absent: bool,
 }
@@ -37,7 +36,7 @@ impl Tracker {
     pub fn new(
         cursor: WatchCursor,
         shards: Vec<ShardId>,
-        key: Option<Bytes>,
+        is_exact: bool,
         is_absent: bool,
     ) -> Option<Self> {
         if cursor.0.len() != shards.len() {
@@ -54,7 +53,7 @@ impl Tracker {
         Some(Self {
             parts: parts.collect(),
             cursor,
-            key,
+            is_exact,
             is_absent,
         })
     }
@@ -91,9 +90,9 @@ impl Tracker {
         let Part { shard, next, held } = &mut self.parts[part];
         *next = reply.next;
         for mut change in reply.changes {
-            if let Some(key) = &self.key {
+            if self.is_exact {
                 let is_deletion = matches!(change.op, ChangeOp::Delete | ChangeOp::DeleteTree);
-                if change.row.key != *key || is_deletion && self.is_absent {
+                if is_deletion && self.is_absent {
                     continue;
                 }
                 self.is_absent = is_deletion;
@@ -141,6 +140,7 @@ fn event(change: KvChange) -> Event {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use curia_wire::{Index, KvRow};
 
     use super::*;
@@ -148,9 +148,9 @@ mod tests {
     /// The key of a deletion, and its index.
     type Deleted = (&'static str, u64);
 
-    fn tracker(key: Option<&'static str>) -> Tracker {
+    fn tracker(is_exact: bool) -> Tracker {
         let cursor = "0000000000000001-4".parse().unwrap();
-        Tracker::new(cursor, vec![ShardId(0)], key.map(Bytes::from), false).unwrap()
+        Tracker::new(cursor, vec![ShardId(0)], is_exact, false).unwrap()
     }
 
     /// The keys that a reply yields, each last one with the index of its cursor.
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn changes_are_held_until_the_cursor_has_passed_their_index() {
-        let mut tracker = tracker(None);
+        let mut tracker = tracker(false);
         let replies: [(&[Deleted], u64, u32, &str); 6] = [
             (&[("a", 5), ("b", 6)], 6, 1, "a5 "),
             (&[("c", 6)], 6, 2, ""),
@@ -212,8 +212,8 @@ mod tests {
 
     #[test]
     fn an_exact_watch_marks_the_last_change_that_it_keeps() {
-        let deleted = [("k", 5), ("k2", 5), ("k", 6)];
-        let found = yielded(&mut tracker(Some("k")), &deleted, 6, Cursor::ALL);
+        let deleted = [("k", 5), ("k", 5), ("k", 6)];
+        let found = yielded(&mut tracker(true), &deleted, 6, Cursor::ALL);
         assert_eq!(found, "k5 ");
     }
 }
