@@ -150,7 +150,7 @@ type statusError struct {
 func (e *statusError) Error() string {
 	text := fmt.Sprintf("GET /v1/native: status %d: %q", e.code, e.body)
 	if e.code == http.StatusNotFound || e.code == http.StatusNotImplemented {
-		text += "; the agent and its servers must be curia 0.9 or later"
+		text += "; the agent and its servers must be curia 0.10 or later"
 	}
 	return text
 }

@@ -62,8 +62,8 @@ var (
 var errReplaced = classified(ErrConflict,
 	"the agent now belongs to another cluster, in which earlier indexes mean nothing; read again")
 
-// errSpansShards refuses a request that only one shard could answer.
-var errSpansShards = classified(ErrRefused, "the request spans shards")
+// errMissingNode refuses a new session.
+var errMissingNode = classified(ErrRefused, "the node is not registered")
 
 // keyRunesMax bounds a key in a message.
 const keyRunesMax = 100
@@ -118,16 +118,10 @@ func failureError(f *wire.Failure, req *wire.Request) error {
 		return classified(ErrPermission, "%s", f.Message)
 	case wire.TooLarge:
 		return classified(ErrTooLarge, "%s", f.Message)
-	case wire.SpansShards:
-		return classified(errSpansShards, "%s", f.Message)
-	case wire.Invalid:
-		if req.HasArgs() {
-			// That release refuses such a request only as malformed.
-			return classified(ErrRefused,
-				"%s (if an agent runs curia 0.9, upgrade it: it lacks TTLs, counters, appends and ranges)", f.Message)
+	case wire.Invalid, wire.SpansShards, wire.DiskFull, wire.Refused:
+		if f.Refusal == wire.MissingNode {
+			return classified(errMissingNode, "%s", f.Message)
 		}
-		return classified(ErrRefused, "%s", f.Message)
-	case wire.DiskFull, wire.Refused:
 		return classified(ErrRefused, "%s", f.Message)
 	}
 	// No other kind promises that nothing has changed.

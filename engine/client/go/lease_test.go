@@ -93,25 +93,25 @@ func TestRenewalsShareRequestsUntilOneFails(t *testing.T) {
 	}
 }
 
-func TestLockFailuresOfRelease09(t *testing.T) {
+func TestLockFailures(t *testing.T) {
 	lock, check := Op{op: wire.Op{Verb: wire.VerbLock}}, OpCheckSession("k", "s")
 	for _, c := range []struct {
-		op   Op
-		what string
-		want error
+		op      Op
+		failure wire.TxnError
+		want    error
 	}{
-		{lock, `failed to lock key "k", lock is already held`, ErrLocked},
-		{lock, `failed to lock key "k" due to lock delay`, ErrLocked},
-		{lock, `invalid session "s"`, ErrSessionLost},
-		{lock, `Permission denied: token lacks "key:write" on "k"`, ErrPermission},
-		{check, `failed to check session, key "k" doesn't exist`, ErrLockLost},
-		{check, `failed session check for key "k", current session "" != "s"`, ErrLockLost},
-		{check, `Permission denied: token lacks "key:read" on "k"`, ErrPermission},
-		{OpDeleteCAS("k", 1), `failed to delete key "k", index is stale`, ErrConflict},
+		{lock, wire.TxnError{Code: wire.CodeConflict}, ErrLocked},
+		{lock, wire.TxnError{Code: wire.CodeLockDelay}, ErrLocked},
+		{lock, wire.TxnError{Code: wire.CodeInvalidSession}, ErrSessionLost},
+		{lock, wire.TxnError{What: `invalid session "s"`}, ErrSessionLost}, // from release 0.10
+		{lock, wire.TxnError{Code: wire.CodePermissionDenied}, ErrPermission},
+		{check, wire.TxnError{Code: wire.CodeConflict}, ErrLockLost},
+		{check, wire.TxnError{Code: wire.CodePermissionDenied}, ErrPermission},
+		{OpDeleteCAS("k", 1), wire.TxnError{Code: wire.CodeConflict}, ErrConflict},
 	} {
-		err := txnFailure(wire.Reply{TxnErrors: []wire.TxnError{{What: c.what}}}, []Op{c.op})
+		err := txnFailure(wire.Reply{Index: 5, TxnErrors: []wire.TxnError{c.failure}}, []Op{c.op})
 		if got := err.(*TxnError).Failed[0].Err; got != c.want {
-			t.Errorf("%s: got %v, want %v", c.what, got, c.want)
+			t.Errorf("%+v: got %v, want %v", c.failure, got, c.want)
 		}
 	}
 }

@@ -1,10 +1,6 @@
 package curia
 
-import (
-	"strings"
-
-	"curia/internal/wire"
-)
+import "curia/internal/wire"
 
 // The refusals of sessions and locks. Each of them is also an [ErrRefused].
 var (
@@ -22,25 +18,6 @@ var (
 	// ErrNotALock means that the key of a lock holds other data.
 	ErrNotALock = classified(ErrRefused, "the key exists without the flags of a lock; use another key, or delete it")
 )
-
-// lockFailure returns the class of a failure that concerns a lock, or nil. The
-// end of a session has no code, nor has any failure of release 0.9.
-func lockFailure(e wire.TxnError, ops []Op) error {
-	if uint64(e.Op) >= uint64(len(ops)) {
-		return nil
-	}
-	isConflict := e.Code == wire.CodeConflict || e.Code == wire.CodeOther && strings.HasPrefix(e.What, "failed ")
-	switch verb := ops[e.Op].op.Verb; {
-	case verb == wire.VerbCheckSession && isConflict:
-		// Programs read and try again after an ErrConflict, which never regains a lock.
-		return ErrLockLost
-	case verb == wire.VerbLock && strings.HasPrefix(e.What, wire.InvalidSession):
-		return ErrSessionLost
-	case verb == wire.VerbLock && isConflict:
-		return ErrLocked
-	}
-	return nil
-}
 
 // lostLease returns the failure of the first of ops whose lease has ended, or
 // nil. The servers might still accept it, but a loss is final.

@@ -192,7 +192,11 @@ func (c *mockConn) reply(id uint64, r wire.Reply) error {
 			b.Tables(b.Child(t, 0), len(r.Rows), func(i int, ref flat.Ref) { row(ref, r.Rows[i]) })
 			b.Tables(b.Child(t, 1), len(r.TxnErrors), func(i int, ref flat.Ref) {
 				e := r.TxnErrors[i]
-				b.String(b.Child(b.Table(ref, flat.Uint32(e.Op), child, flat.Uint8(uint8(e.Code))), 1), e.What)
+				code, cause := e.Code, e.Code
+				if code > wire.CodeTooLarge {
+					code = wire.CodeOther
+				}
+				b.String(b.Child(b.Table(ref, flat.Uint32(e.Op), child, flat.Uint8(uint8(code)), flat.Uint8(uint8(cause))), 1), e.What)
 			})
 		case wire.BodyChanges:
 			c := r.Changes

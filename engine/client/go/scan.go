@@ -87,7 +87,7 @@ func (s *Scan) run(ctx context.Context, c *Client, prefix string, r Range, yield
 	}
 	before, err := c.origins(ctx, reqs, cluster)
 	if errors.Is(err, ErrRefused) {
-		// The server's watches are off, it is of release 0.9, or its cluster is new.
+		// The server's watches are off, or its cluster is new.
 		list := wire.Request{Method: wire.List, Op: wire.Op{Key: prefix}, Mode: req.Mode}
 		_, err := merge(anyCluster, &list)
 		return "", err

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -129,7 +128,7 @@ func (c *Client) createSession(ctx context.Context, o SessionOptions) (*Session,
 		case errors.Is(err, ErrOutcomeUnknown):
 			go s.destroy()
 			return nil, err
-		case !strings.Contains(err.Error(), wire.MissingNode):
+		case !errors.Is(err, errMissingNode):
 			return nil, err
 		case o.Node != "" || time.Since(began) >= c.pool.config.Timeout:
 			return nil, fmt.Errorf("%w: register the node %q, or name another in SessionOptions", err, settings.Node)

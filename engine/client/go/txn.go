@@ -1,6 +1,7 @@
 package curia
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,38 +47,43 @@ func (e *TxnError) Is(target error) bool {
 }
 
 var txnCodes = map[wire.TxnCode]error{
-	wire.CodeConflict:    ErrConflict,
-	wire.CodeNotFound:    ErrNotFound,
-	wire.CodeNotANumber:  ErrNotANumber,
-	wire.CodeOutOfBounds: ErrOutOfBounds,
-	wire.CodeTTLWithLock: ErrTTLWithLock,
-	wire.CodeTooLarge:    ErrTooLarge,
+	wire.CodeConflict:         ErrConflict,
+	wire.CodeNotFound:         ErrNotFound,
+	wire.CodeNotANumber:       ErrNotANumber,
+	wire.CodeOutOfBounds:      ErrOutOfBounds,
+	wire.CodeTTLWithLock:      ErrTTLWithLock,
+	wire.CodeTooLarge:         ErrTooLarge,
+	wire.CodePermissionDenied: ErrPermission,
+	wire.CodeInvalidSession:   ErrSessionLost,
+	wire.CodeLockDelay:        ErrLocked,
 }
 
-// classOf returns the [OpFailure.Err] for a failure of one of ops.
-func classOf(e wire.TxnError, ops []Op) error {
-	if class := lockFailure(e, ops); class != nil {
-		return class
+// codeOf returns the code of e, which is from a reply with this index. It is the
+// only place that makes up for the codes that release 0.10 lacks.
+func codeOf(e wire.TxnError, index uint64) wire.TxnCode {
+	switch {
+	case e.Code != wire.CodeOther:
+		return e.Code
+	case strings.HasPrefix(e.What, wire.InvalidSession):
+		return wire.CodeInvalidSession
+	case index == 0: // only ACLs fail operations before a shard gives them an index
+		return wire.CodePermissionDenied
 	}
-	if class, ok := txnCodes[e.Code]; ok {
-		return class
+	return wire.CodeOther
+}
+
+// classOf returns the [OpFailure.Err] for a failure of ops[op].
+func classOf(code wire.TxnCode, ops []Op, op uint32) error {
+	if code == wire.CodeConflict && uint64(op) < uint64(len(ops)) {
+		switch ops[op].op.Verb {
+		case wire.VerbCheckSession:
+			// Programs read and try again after an ErrConflict, which never regains a lock.
+			return ErrLockLost
+		case wire.VerbLock:
+			return ErrLocked
+		}
 	}
-	if e.Code != wire.CodeOther {
-		return ErrRefused
-	}
-	// Release 0.9 sends no codes, but its texts are final. They quote a key in their middle.
-	switch m := e.What; {
-	case strings.HasPrefix(m, "the transaction's rows are over the limit"):
-		return ErrTooLarge
-	case strings.HasPrefix(m, "key ") && strings.HasSuffix(m, " doesn't exist"):
-		return ErrNotFound
-	case strings.HasSuffix(m, ", index is stale"),
-		strings.HasPrefix(m, "failed index check "),
-		strings.HasPrefix(m, "failed to check index,"),
-		strings.HasPrefix(m, "key ") && strings.HasSuffix(m, " exists"):
-		return ErrConflict
-	}
-	return ErrRefused
+	return cmp.Or(txnCodes[code], ErrRefused)
 }
 
 // Txn applies all of ops, or none. If operations fail, the error wraps a
@@ -109,8 +115,7 @@ type Result struct {
 	// Entries are those that [Client.Txn] returns.
 	Entries []Entry
 
-	// Ops has one result for each operation. An agent of release 0.9 does not
-	// tell several operations apart, and Ops is then nil.
+	// Ops has one result for each operation.
 	Ops []OpResult
 
 	// Filtered says that ACLs may have hidden entries; see [Page.Filtered].
@@ -220,10 +225,7 @@ func txnFailure(res wire.Reply, ops []Op) error {
 	}
 	failure := new(TxnError)
 	for _, e := range res.TxnErrors {
-		class := classOf(e, ops)
-		if class == ErrRefused && e.Code == wire.CodeOther && res.Index == 0 {
-			class = ErrPermission // only ACLs fail operations before a shard gives them an index
-		}
+		class := classOf(codeOf(e, res.Index), ops, e.Op)
 		failure.Failed = append(failure.Failed, OpFailure{Op: int(e.Op), Message: e.What, Err: class})
 	}
 	return failure

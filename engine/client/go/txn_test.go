@@ -2,7 +2,6 @@ package curia
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -74,34 +73,21 @@ func TestTextDoesNotClassifyAFailure(t *testing.T) {
 	}
 }
 
-// Release 0.9 sends no codes and no counts of rows.
-func TestTransactionRepliesOfRelease09(t *testing.T) {
+func TestCodesOfFailedOperations(t *testing.T) {
 	client, _, conn := dialMock(t, Config{})
-	var result Result
-	do := func(reply wire.Reply) <-chan error {
-		done := async(func() (err error) {
-			result, err = client.Do(t.Context(), OpDelete("a"), OpCAS("b", nil, 0))
+	do := func(failure wire.TxnError) <-chan error {
+		done := async(func() error {
+			_, err := client.Do(t.Context(), OpDelete("a"), OpCAS("b", nil, 0))
 			return err
 		})
-		reply.Body, reply.Index = wire.BodyTxnResult, 5
+		reply := wire.Reply{Body: wire.BodyTxnResult, Index: 5, TxnErrors: []wire.TxnError{failure}}
 		conn.reply(conn.expect(wire.KindPropose).ID, reply)
 		return done
 	}
-	checkError(t, do(rows("b")), nil)
-	if len(result.Entries) != 1 || result.Ops != nil {
-		t.Errorf("got %+v", result)
-	}
-	stale := wire.TxnError{Op: 1, What: `failed to set key "b", index is stale`}
-	checkError(t, do(wire.Reply{TxnErrors: []wire.TxnError{stale}}), ErrConflict)
-	checkError(t, do(wire.Reply{TxnErrors: []wire.TxnError{{Op: 9, Code: wire.CodeConflict}}}), ErrConflict)
-	checkError(t, do(wire.Reply{TxnErrors: []wire.TxnError{{Code: 99}}}), ErrRefused)
-	checkError(t, do(wire.Reply{TxnErrors: []wire.TxnError{{What: `key "b" doesn't exist`}}}), ErrRefused, ErrNotFound)
-	long := wire.TxnError{What: "the transaction's rows are over the limit of 4194304 bytes; list a prefix with ?recurse instead"}
-	checkError(t, do(wire.Reply{TxnErrors: []wire.TxnError{long}}), ErrTooLarge)
-
-	expire := async(func() error { return client.Expire(t.Context(), "a", 0) })
-	conn.fail(conn.expect(wire.KindPropose).ID, wire.Invalid)
-	if err := receive(t, expire); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "upgrade") {
-		t.Errorf("got %v, want a refusal with the remedy", err)
-	}
+	checkError(t, do(wire.TxnError{Op: 1, Code: wire.CodeConflict}), ErrConflict)
+	checkError(t, do(wire.TxnError{Op: 9, Code: wire.CodeConflict}), ErrConflict)
+	checkError(t, do(wire.TxnError{Code: 99}), ErrRefused)
+	checkError(t, do(wire.TxnError{Code: wire.CodeNotFound}), ErrRefused, ErrNotFound)
+	checkError(t, do(wire.TxnError{Code: wire.CodeTooLarge}), ErrTooLarge)
+	checkError(t, do(wire.TxnError{Code: wire.CodePermissionDenied}), ErrPermission)
 }

@@ -43,8 +43,7 @@ func WatchProgress() WatchOption { return func(w *watch) { w.tellsProgress = tru
 // loop ends the watch too.
 //
 // If the prefix spans shards, changes in different shards have no order, and
-// the removal of a prefix that spans them yields a new EventState. With agents
-// of release 0.9, such a watch yields only states, which have no cursor.
+// the removal of a prefix that spans them yields a new EventState.
 func (c *Client) Watch(ctx context.Context, prefix string, options ...WatchOption) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		w := watch{client: c, prefix: prefix, yield: yield}
@@ -77,9 +76,8 @@ type watch struct {
 	// places has that of each part as of the last yielded event, so the last
 	// state and the yielded changes add up to the keys there. It is nil while
 	// the program's keys have no position.
-	places  []place
-	listing listing
-	shown   string // a key that the token could read, if any
+	places []place
+	shown  string // a key that the token could read, if any
 }
 
 // run returns why the watch has ended.
@@ -93,22 +91,11 @@ func (w *watch) run(ctx context.Context) error {
 	}
 	var restarts backoff
 	for ; ; stored = nil {
-		cluster := w.client.pool.hello.Load()
-		err := w.follow(ctx, cluster, stored)
-		if errors.Is(err, errSpansShards) {
-			err = w.list(ctx, cluster)
-		} else if err == errStartAgain {
-			err = nil
-		}
-		if errors.Is(err, errReplaced) {
-			err, w.listing = nil, listing{}
-		}
-		if err != nil {
+		err := w.follow(ctx, w.client.pool.hello.Load(), stored)
+		if err != nil && err != errStartAgain && !errors.Is(err, errReplaced) {
 			return err
 		}
-		if !w.listing.isKnown {
-			w.client.pause(ctx, &restarts)
-		}
+		w.client.pause(ctx, &restarts)
 	}
 }
 
@@ -148,13 +135,13 @@ func (w *watch) start(ctx context.Context, parts []*part) error {
 		return err
 	}
 	// A token that has lost its permission would otherwise see a prefix that stays empty.
-	if !slices.ContainsFunc(parts, func(p *part) bool { return len(p.rows) > 0 || p.isFiltered }) {
+	if !w.isExact && !slices.ContainsFunc(parts, func(p *part) bool { return len(p.rows) > 0 || p.isFiltered }) {
 		if err := w.each(ctx, parts[:1], (*part).askIfFiltered); err != nil {
 			return err
 		}
 	}
 	state := Event{Kind: EventState, Shard: int(parts[0].scope.Shard), Entries: []Entry{}, Last: true}
-	w.places, w.listing = nil, listing{}
+	w.places = nil
 	for _, p := range parts {
 		w.places = append(w.places, p.place)
 		state.Index = max(state.Index, p.place.cursor.Index)

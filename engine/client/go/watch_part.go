@@ -71,7 +71,7 @@ func (p *part) start(ctx context.Context) error {
 		if before.Origin != after.Origin {
 			continue
 		}
-		p.rows = slices.DeleteFunc(state.Rows, func(row wire.Row) bool { return p.isOther(row.Key) })
+		p.rows = state.Rows
 		p.isFiltered = state.Filtered
 		p.place = place{origin: after.Origin ^ p.watch.keys, cursor: wire.After(state.Index)}
 		p.isAbsent, p.lastEvent = len(p.rows) == 0, time.Now()
@@ -85,14 +85,12 @@ func (p *part) askIfFiltered(ctx context.Context) error {
 	client := p.watch.client
 	count := p.request(wire.RangeCount)
 	get := &wire.Request{Method: wire.Get, Op: wire.Op{Key: cmp.Or(p.watch.shown, probeKey(&count.Op))}, Mode: count.Mode}
-	if p.watch.isExact {
-		get.Op.Key = p.watch.prefix // release 0.9 does not refuse the watch of a hidden key
-	} else if !client.isAnonymous() {
+	if !client.isAnonymous() {
 		// Only a count says that exactly, and one of an empty range costs nothing.
 		count.Scope, count.Op.Args = wire.Scope{}, wire.NewArgs()
 		count.Op.Args.Range = wire.Range{Start: count.Op.Key + "\x00", End: count.Op.Key + "\x00"}
 		res, err := p.ask(ctx, count)
-		if p.isFiltered = res.Filtered; !errors.Is(err, ErrRefused) { // release 0.9 has no counts
+		if p.isFiltered = res.Filtered; !errors.Is(err, ErrRefused) {
 			return err
 		}
 	}
@@ -105,10 +103,6 @@ func (p *part) askIfFiltered(ctx context.Context) error {
 	}
 	return err
 }
-
-// isOther reports whether an exact watch must drop a key, which only a server of
-// release 0.9 sends.
-func (p *part) isOther(key string) bool { return p.scope.Exact && key != p.watch.prefix }
 
 // follow reports changes until it fails.
 func (p *part) follow(ctx context.Context) error {
@@ -149,7 +143,7 @@ func (p *part) hold(changes []wire.Change) error {
 	for _, change := range changes {
 		key := change.Row.Key
 		isRemoval := change.Op == wire.ChangeDelete || change.Op == wire.ChangeDeleteTree
-		if p.isOther(key) || p.scope.Exact && isRemoval && p.isAbsent {
+		if p.scope.Exact && isRemoval && p.isAbsent {
 			continue
 		}
 		p.isAbsent = isRemoval
@@ -250,9 +244,6 @@ func (p *part) attempt(ctx context.Context, req *wire.Request) (wire.Reply, erro
 	client := p.watch.client
 	if !req.IsBlocking() {
 		return client.do(ctx, req, p.cluster)
-	}
-	if req.Method != wire.WatchCursor {
-		return p.wait(ctx, req)
 	}
 	key := queryKey{p.cluster.ClusterID, req.Op.Key, req.Scope, req.Mode, req.Cursor}
 	res, err := client.pool.queries.do(ctx, key, func() (wire.Reply, error) { return p.wait(ctx, req) })

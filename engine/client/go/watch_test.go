@@ -188,22 +188,19 @@ func TestReached(t *testing.T) {
 	}
 }
 
-// A server of release 0.9 takes the key for a prefix.
 func TestExactWatch(t *testing.T) {
 	client, _, conn := dialMock(t, Config{})
 	events := startWatch(t, client, "w/a", WatchExact())
 	req := wire.Request{Op: wire.Op{Key: "w/a"}, Scope: wire.Scope{Exact: true}}
-	state := rows("w/ab")
+	state := rows()
 	state.Index = 10
 	for i, reply := range []wire.Reply{upTo(wire.After(10)), state, upTo(wire.After(10))} {
 		req.Method = []wire.Method{wire.WatchNow, wire.WatchRows}[i%2]
 		conn.reply(conn.expectRequest(req), reply)
 	}
-	conn.reply(conn.expectRequest(get("w/a")), rows())
 	checkEvent(t, events, "state @1-10")
 	conn.reply(conn.expect(wire.KindQuery).ID, upTo(wire.After(14),
-		change(wire.ChangeDeleteTree, 11, "w/a"), change(0, 12, "w/a"), change(0, 12, "w/ab"),
-		change(wire.ChangeDeleteTree, 13, "w/ab"), change(wire.ChangeDeleteTree, 14, "w/a")))
+		change(wire.ChangeDeleteTree, 11, "w/a"), change(0, 12, "w/a"), change(wire.ChangeDeleteTree, 14, "w/a")))
 	checkEvent(t, events, "put w/a @1-12")
 	checkEvent(t, events, "delete w/a @1-14")
 }
@@ -316,41 +313,14 @@ func TestWatchStartsAgainInANewCluster(t *testing.T) {
 	checkEvent(t, events, "state w/new @1-10")
 }
 
-// The agent refuses a prefix that spans shards, as release 0.9 does.
-func TestRefusedWatchSkipsOnlyAnUnchangedListing(t *testing.T) {
-	client, _, conn := dialMock(t, Config{})
-	events := startWatch(t, client, "w/", WatchProgress())
-	now, req := wire.Request{Method: wire.WatchNow, Op: wire.Op{Key: "w/"}}, wire.Request{Method: wire.List, Op: wire.Op{Key: "w/"}}
-	for _, listing := range []struct {
-		index     uint64
-		key, want string
-	}{{5, "a", "state a @"}, {5, "a", "progress @"}, {5, "b", "state b @"}, {6, "b", "state b @"}} {
-		conn.fail(conn.expectRequest(now), wire.SpansShards)
-		reply := rows(listing.key)
-		reply.Index, reply.KnownLeader = listing.index, true
-		conn.reply(conn.expectRequest(req), reply)
-		checkEvent(t, events, listing.want)
-		req.WaitIndex, req.WaitMs = listing.index, hourMs
-	}
-	conn.serveState(1, 1, "w/upgraded")
-	checkEvent(t, events, "state w/upgraded @1-10")
-}
-
-// Release 0.9 answers for the prefix, and marks nothing for the anonymous token.
 func TestExactWatchOfAHiddenKey(t *testing.T) {
 	client, _, conn := dialMock(t, Config{})
 	done := async(func() error {
-		for event, err := range client.Watch(t.Context(), "w/", WatchExact()) {
-			if err == nil && !event.Filtered {
-				t.Errorf("got %+v", event)
-			}
+		for _, err := range client.Watch(t.Context(), "w/a", WatchExact()) {
 			return err
 		}
 		return nil
 	})
-	for _, reply := range []wire.Reply{changes(9, wire.Changes{}), rows(), changes(9, wire.Changes{})} {
-		conn.reply(conn.expect(wire.KindQuery).ID, reply)
-	}
-	conn.fail(conn.expectRequest(get("w/")), wire.Forbidden)
-	checkError(t, done, nil)
+	conn.fail(conn.expect(wire.KindQuery).ID, wire.Forbidden)
+	checkError(t, done, ErrRefused, ErrPermission)
 }

@@ -95,13 +95,15 @@ func TestNumbersAreThoseOfTheSchema(t *testing.T) {
 		"Append": uint8(VerbAppend), "GetRange": uint8(VerbGetRange), "Count": selectCount,
 		"Conflict": uint8(CodeConflict), "NotFound": uint8(CodeNotFound), "NotANumber": uint8(CodeNotANumber),
 		"OutOfBounds": uint8(CodeOutOfBounds), "TtlWithLock": uint8(CodeTTLWithLock),
+		"PermissionDenied": uint8(CodePermissionDenied), "InvalidSession": uint8(CodeInvalidSession),
+		"LockDelay": uint8(CodeLockDelay), "MissingNode": uint8(MissingNode),
 		"NoLeader": uint8(NoLeader), "NotLeader": uint8(NotLeader), "OutcomeUnknown": uint8(OutcomeUnknown),
 		"Busy": uint8(Busy), "Invalid": uint8(Invalid), "TooLarge": uint8(TooLarge), "DiskFull": uint8(DiskFull),
 		"NotMember": uint8(NotMember), "ShuttingDown": uint8(ShuttingDown), "SpansShards": uint8(SpansShards),
 		"Refused": uint8(Refused), "Internal": uint8(Internal), "Forbidden": uint8(Forbidden),
 	} {
 		list := schema
-		if name == "TtlWithLock" { // which is also a value of Failed.refusal
+		if name == "TtlWithLock" || name == "PermissionDenied" || name == "InvalidSession" { // also values of Failed.refusal
 			_, list, _ = bytes.Cut(schema, []byte("Values of TxnError.code"))
 		}
 		match := regexp.MustCompile(`(?m)^// +(\d+) ` + name + `\b`).FindSubmatch(list)

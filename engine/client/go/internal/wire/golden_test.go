@@ -215,7 +215,7 @@ func recordedReply(f fields) Reply {
 	}
 	switch reply.Body {
 	case BodyFailed:
-		reply.Failure = &Failure{FailureKind(body.uint("kind")), body.string("message")}
+		reply.Failure = &Failure{Kind: FailureKind(body.uint("kind")), Message: body.string("message")}
 	case BodyChanges:
 		reply.Changes = &Changes{
 			Origin: body.uint("origin"), Next: recordedCursor(body), CaughtUp: body["caught_up"] == true, Gone: body["gone"] == true,

@@ -48,7 +48,7 @@ const (
 // A TxnCode says why an operation failed. Later releases may add codes.
 type TxnCode uint8
 
-// The codes of failed operations. Release 0.9 sends only CodeOther.
+// The codes of failed operations.
 const (
 	CodeOther TxnCode = iota
 	CodeConflict
@@ -57,7 +57,18 @@ const (
 	CodeOutOfBounds
 	CodeTTLWithLock
 	CodeTooLarge
+
+	// These are sent as TxnError.cause, which release 0.10 lacks.
+	CodePermissionDenied
+	CodeInvalidSession
+	CodeLockDelay
 )
+
+// A Refusal is the cause of a [Failure]. Later releases may add causes.
+type Refusal uint8
+
+// MissingNode refuses a new session whose node is not registered.
+const MissingNode Refusal = 3
 
 // A ChangeOp says what a [Change] has done.
 type ChangeOp uint8
@@ -84,7 +95,7 @@ type Reply struct {
 	OK        bool       // of BodyWritten
 	Rows      []Row      // of BodyRows and BodyTxnResult
 	TxnErrors []TxnError // of BodyTxnResult
-	RowCounts []uint32   // of BodyTxnResult: for each operation, or none from release 0.9
+	RowCounts []uint32   // of BodyTxnResult: for each operation
 	Count     uint64     // of BodyCount
 	Failure   *Failure   // of BodyFailed
 	Changes   *Changes   // of BodyChanges
@@ -113,6 +124,7 @@ type TxnError struct {
 type Failure struct {
 	Kind    FailureKind
 	Message string
+	Refusal Refusal
 }
 
 // Changes is the table KvChanges.
@@ -160,11 +172,11 @@ func (reply *Reply) decodeBody(root flat.Table) (err error) {
 	case BodyRows:
 		reply.Rows = decodeRows(t)
 	case BodyFailed:
-		reply.Failure = &Failure{Kind: FailureKind(t.Uint8(0)), Message: t.String(1)}
+		reply.Failure = &Failure{Kind: FailureKind(t.Uint8(0)), Message: t.String(1), Refusal: Refusal(t.Uint8(4))}
 	case BodyTxnResult:
 		reply.Rows, reply.RowCounts = decodeRows(t), t.Uint32s(2)
 		for e := range t.Tables(1) {
-			reply.TxnErrors = append(reply.TxnErrors, TxnError{Op: e.Uint32(0), What: e.String(1), Code: TxnCode(e.Uint8(2))})
+			reply.TxnErrors = append(reply.TxnErrors, decodeTxnError(e))
 		}
 	case BodyChanges:
 		reply.Changes, err = decodeChanges(t)
@@ -176,6 +188,14 @@ func (reply *Reply) decodeBody(root flat.Table) (err error) {
 		err = Damaged("the reply has the unknown body %d", reply.Body)
 	}
 	return err
+}
+
+func decodeTxnError(t flat.Table) TxnError {
+	e := TxnError{Op: t.Uint32(0), What: t.String(1), Code: TxnCode(t.Uint8(2))}
+	if cause := TxnCode(t.Uint8(3)); CodePermissionDenied <= cause && cause <= CodeLockDelay {
+		e.Code = cause
+	}
+	return e
 }
 
 func decodeRows(t flat.Table) (rows []Row) {

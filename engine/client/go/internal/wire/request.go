@@ -2,7 +2,6 @@ package wire
 
 import (
 	"math"
-	"slices"
 
 	"curia/internal/flat"
 )
@@ -165,11 +164,6 @@ type Request struct {
 // IsWrite reports whether r may change the state.
 func (r *Request) IsWrite() bool {
 	return r.Method == Write || r.Method == WriteTxn || r.Method == Session
-}
-
-// HasArgs reports whether r has [Args], and so is unknown to release 0.9.
-func (r *Request) HasArgs() bool {
-	return r.Op.Args != nil || slices.ContainsFunc(r.Ops, func(op Op) bool { return op.Args != nil })
 }
 
 // IsBlocking reports whether r is a blocking query.

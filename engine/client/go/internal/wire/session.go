@@ -8,11 +8,10 @@ import (
 // recordSession is the RecordKind of a command about a session.
 const recordSession = 3
 
-// Texts of wire/frames/src/texts.rs. Release 0.9 has no codes for the refusals.
+// Texts of wire/frames/src/texts.rs.
 const (
-	InvalidSession = "invalid session "          // begins the error of a lock whose session has ended
-	MissingNode    = "Missing node registration" // refuses a new session
-	outlivesNode   = "curia:outlives-node"       // the check of a session that only its TTL ends
+	InvalidSession = "invalid session "    // begins the error of a lock whose session has ended
+	outlivesNode   = "curia:outlives-node" // the check of a session that only its TTL ends
 )
 
 // A NewSession has the settings of a session without health checks.

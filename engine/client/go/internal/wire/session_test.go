@@ -19,7 +19,7 @@ func TestRenewalHasTheFormThatServersNeedNotDecode(t *testing.T) {
 func TestSessionTextsAreThoseOfTheServers(t *testing.T) {
 	texts := string(readGolden(t, "../frames/src/texts.rs"))
 	for name, text := range map[string]string{
-		"INVALID_SESSION": InvalidSession, "MISSING_NODE": MissingNode, "OUTLIVES_NODE": outlivesNode,
+		"INVALID_SESSION": InvalidSession, "OUTLIVES_NODE": outlivesNode,
 	} {
 		if !strings.Contains(texts, fmt.Sprintf("const %s: &str = %q;", name, text)) {
 			t.Errorf("%s is not %q", name, text)
