@@ -138,6 +138,7 @@ info:
     | `X-Consul-Effective-Consistency` | The mode of some reads: `leader`, `consistent` or `stale`. |
     | `X-Consul-Query-Backend` | Always `blocking-query`. |
     | `X-Curia-Warning` | A problem that did not fail the request. It can be repeated. |
+    | `X-Curia-Error` | With most errors: a code for the cause, such as `permission-denied` or `no-leader`. `http-api.md` in the manual lists them. |
     | `X-Curia-Error-Line` | With an error in a policy's rules: its line. |
     | `X-Curia-Outcome` | `rejected` with status 500, if the write of an ACL object was refused and so not applied. |
 
@@ -477,6 +478,9 @@ paths:
         '409':
           description: Nothing was changed. `Errors` has the causes.
           headers:
+            X-Curia-Txn-Errors:
+              schema: {type: string}
+              description: The positions and codes of the first 128 failed operations, as in `0=conflict, 2=permission-denied`.
             X-Consul-Index: {$ref: '#/components/headers/X-Consul-Index'}
             X-Consul-KnownLeader: {$ref: '#/components/headers/X-Consul-KnownLeader'}
             X-Consul-LastContact: {$ref: '#/components/headers/X-Consul-LastContact'}

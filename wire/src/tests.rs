@@ -95,10 +95,10 @@ fn comments_have_the_numbers_of_the_code() {
         .filter(|verb| !matches!(verb, TxnVerb::Kv(_)))
         .map(|verb| (verb.number().into(), verb));
     assert_documented("KvCommand.verb that only a transaction takes", further);
-    assert_documented(
-        "TxnError.code",
-        TxnErrorCode::ALL.map(|code| (code as u32, code)),
-    );
+    let codes = TxnErrorCode::ALL.map(|code| (code as u32, code));
+    let (codes, causes) = codes.split_at(TxnErrorCode::PermissionDenied as usize);
+    assert_documented("TxnError.code", codes.iter().copied());
+    assert_documented("TxnError.cause", causes.iter().copied());
     assert_documented(
         "KvRange.select",
         Select::ALL.map(|select| (select as u32, select)),

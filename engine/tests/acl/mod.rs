@@ -6,6 +6,7 @@ mod audit_coverage;
 mod audit_outcomes;
 mod current_consul;
 mod endpoints;
+mod error_codes;
 mod explain;
 mod hidden_keys;
 mod initial_token;

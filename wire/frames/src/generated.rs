@@ -5171,6 +5171,7 @@ impl<'a> TxnError<'a> {
   pub const VT_OP: ::flatbuffers::VOffsetT = 4;
   pub const VT_WHAT: ::flatbuffers::VOffsetT = 6;
   pub const VT_CODE: ::flatbuffers::VOffsetT = 8;
+  pub const VT_CAUSE: ::flatbuffers::VOffsetT = 10;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -5184,6 +5185,7 @@ impl<'a> TxnError<'a> {
     let mut builder = TxnErrorBuilder::new(_fbb);
     if let Some(x) = args.what { builder.add_what(x); }
     builder.add_op(args.op);
+    builder.add_cause(args.cause);
     builder.add_code(args.code);
     builder.finish()
   }
@@ -5210,6 +5212,13 @@ impl<'a> TxnError<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u8>(TxnError::VT_CODE, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn cause(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(TxnError::VT_CAUSE, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for TxnError<'_> {
@@ -5221,6 +5230,7 @@ impl ::flatbuffers::Verifiable for TxnError<'_> {
      .visit_field::<u32>("op", Self::VT_OP, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("what", Self::VT_WHAT, false)?
      .visit_field::<u8>("code", Self::VT_CODE, false)?
+     .visit_field::<u8>("cause", Self::VT_CAUSE, false)?
      .finish();
     Ok(())
   }
@@ -5229,6 +5239,7 @@ pub struct TxnErrorArgs<'a> {
     pub op: u32,
     pub what: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub code: u8,
+    pub cause: u8,
 }
 impl<'a> Default for TxnErrorArgs<'a> {
   #[inline]
@@ -5237,6 +5248,7 @@ impl<'a> Default for TxnErrorArgs<'a> {
       op: 0,
       what: None,
       code: 0,
+      cause: 0,
     }
   }
 }
@@ -5259,6 +5271,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> TxnErrorBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u8>(TxnError::VT_CODE, code, 0);
   }
   #[inline]
+  pub fn add_cause(&mut self, cause: u8) {
+    self.fbb_.push_slot::<u8>(TxnError::VT_CAUSE, cause, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> TxnErrorBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     TxnErrorBuilder {
@@ -5279,6 +5295,7 @@ impl ::core::fmt::Debug for TxnError<'_> {
       ds.field("op", &self.op());
       ds.field("what", &self.what());
       ds.field("code", &self.code());
+      ds.field("cause", &self.cause());
       ds.finish()
   }
 }

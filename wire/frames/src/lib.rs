@@ -14,6 +14,8 @@ mod depths;
 #[cfg(feature = "peers")]
 mod entries;
 mod error;
+#[doc(hidden)]
+pub mod error_code;
 mod frame;
 #[rustfmt::skip]
 #[allow(warnings, clippy::all, missing_docs)]

@@ -17,12 +17,18 @@ pub enum RefusalCode {
     TokenNotFound = 4,
     /// ACLs were bootstrapped before.
     BootstrapClosed = 5,
-    /// The auth method to delete does not exist.
+    /// The auth method does not exist.
     NoAuthMethod = 6,
     /// A login was evaluated with outdated methods or rules. It can be repeated.
     LoginOutdated = 7,
     /// The key to lock has a TTL.
     TtlWithLock = 8,
+    /// The token exists, and lacks a permission.
+    PermissionDenied = 9,
+    /// The token does not exist, because ACLs await their first bootstrap.
+    NotBootstrapped = 10,
+    /// The cluster's feature level does not allow the command yet.
+    NeedsLevel = 11,
 }
 
 impl RefusalCode {
@@ -36,6 +42,9 @@ impl RefusalCode {
         Self::NoAuthMethod,
         Self::LoginOutdated,
         Self::TtlWithLock,
+        Self::PermissionDenied,
+        Self::NotBootstrapped,
+        Self::NeedsLevel,
     ];
 
     /// The code of a failure that has arrived with `number`.

@@ -4,12 +4,16 @@
 //! message can be reworded. These texts never change, and the code that writes one uses its constant too. The
 //! dashboard has copies in `texts.js`. `engine/tests/repository.rs` checks the copies, and that no other text is compared.
 
+use crate::TxnErrorCode;
+
 // Consul's texts.
 
 /// What the HTTP API puts before a refusal of the state machine.
 pub const APPLY_FAILED: &str = "raft apply failed: ";
 /// The caller's token does not exist, or the token that it asks for.
 pub const ACL_NOT_FOUND: &str = "ACL not found";
+/// The same before the first bootstrap.
+pub const NOT_BOOTSTRAPPED: &str = "ACL system must be bootstrapped before making any requests that require authorization: ACL not found";
 /// How the refusal of a token that lacks a permission begins.
 pub const PERMISSION_DENIED: &str = "Permission denied";
 /// What stands before the missing permission in that refusal.
@@ -19,12 +23,8 @@ pub const ANONYMOUS_HINT: &str =
     ". The anonymous token is used implicitly when a request does not specify a token.";
 /// ACLs were bootstrapped before. The reset index and `)` follow.
 pub const BOOTSTRAP_CLOSED: &str = "ACL bootstrap no longer allowed (reset index: ";
-/// The auth method to delete does not exist.
-pub const NO_AUTH_METHOD: &str = "Cannot find auth method to delete";
 /// A session does not exist. Its id follows in quotes.
 pub const INVALID_SESSION: &str = "invalid session ";
-/// How a transaction's error ends if another session holds the key.
-pub const LOCK_HELD: &str = ", lock is already held";
 /// How a transaction's error ends if the key is in its lock-delay.
 pub const LOCK_DELAYED: &str = " due to lock delay";
 /// The node of a session, service or check is not registered.
@@ -47,12 +47,38 @@ pub const SNAPSHOT_SERVICE: &str = "consul-snapshot";
 pub const SNAPSHOT_SESSION: &str = "Snapshot agent";
 /// The name of the check by which the leading snapshot agent reports its backups.
 pub const SAVING_SNAPSHOTS: &str = "Consul Snapshot Agent Saving Snapshots";
+/// The start and the end of each error of a transaction's operation, and its code. The first row that matches counts.
+/// These texts are part of a logged command's outcome, and the state machine asserts that they match.
+pub const TXN_ERRORS: &[(&str, &str, TxnErrorCode)] = &[
+    (PERMISSION_DENIED, "", TxnErrorCode::PermissionDenied),
+    (INVALID_SESSION, "", TxnErrorCode::InvalidSession),
+    ("failed to lock key ", LOCK_DELAYED, TxnErrorCode::LockDelay),
+    ("failed to lock key ", "", TxnErrorCode::Conflict),
+    ("failed to unlock key ", "", TxnErrorCode::Conflict),
+    ("failed to check ", "", TxnErrorCode::Conflict),
+    ("failed index check ", "", TxnErrorCode::Conflict),
+    ("failed session check ", "", TxnErrorCode::Conflict),
+    ("failed to ", ", index is stale", TxnErrorCode::Conflict),
+    ("key ", "\" exists", TxnErrorCode::Conflict),
+    ("", "\" doesn't exist", TxnErrorCode::NotFound),
+    (
+        "key ",
+        "; release the lock first",
+        TxnErrorCode::TtlWithLock,
+    ),
+    ("key ", "; remove the TTL first", TxnErrorCode::TtlWithLock),
+    ("cannot add to key ", "", TxnErrorCode::NotANumber),
+    ("cannot add ", "", TxnErrorCode::OutOfBounds),
+    (
+        "cannot append ",
+        "; delete that key",
+        TxnErrorCode::OutOfBounds,
+    ),
+    ("the transaction's rows ", "", TxnErrorCode::TooLarge),
+];
 
-// Texts that servers of earlier releases send.
+// Texts that agents of release 0.10 send without a code.
 
-/// A login was evaluated with outdated methods or rules.
-pub const LOGIN_OUTDATED: &str =
-    "auth methods or binding rules changed during the login; try again";
 /// The error of a request that has found no leader.
 pub const NO_LEADER: &str = "No cluster leader";
 /// The start of the error of a client agent without a server.

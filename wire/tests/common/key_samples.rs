@@ -106,8 +106,9 @@ fn replies() -> [(&'static str, ReplyBody); 5] {
         what: format!("{code:?}"),
         code,
     };
+    // The golden frame has the codes of release 0.10.
     let failed = TxnResult {
-        errors: (0..).zip(TxnErrorCode::ALL).map(error).collect(),
+        errors: (0..).zip(TxnErrorCode::ALL).take(7).map(error).collect(),
         ..TxnResult::default()
     };
     let expiry = KvChanges {

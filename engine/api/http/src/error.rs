@@ -6,7 +6,7 @@
 use std::{borrow::Cow, num::NonZeroU32};
 
 use http::StatusCode;
-use wire::{Failure, FailureKind, RefusalCode, texts};
+use wire::{Failure, FailureKind, RefusalCode, error_code::ErrorCode, texts};
 
 /// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub struct HttpError {
     pub(crate) follows_write: bool,
     /// The failure in this datacenter that it reports, if any.
     pub(crate) cause: Option<FailureKind>,
-    /// The code of the refusal that it reports.
-    pub(crate) refusal: RefusalCode,
+    /// `X-Curia-Error`; `None` if the status says all.
+    pub(crate) code: Option<ErrorCode>,
 }
 
 impl HttpError {
@@ -40,7 +40,20 @@ impl HttpError {
             is_rejection: false,
             follows_write: false,
             cause: None,
-            refusal: RefusalCode::Other,
+            code: None,
+        }
+    }
+
+    pub(crate) fn with_code(self, code: ErrorCode) -> Self {
+        let code = Some(code);
+        Self { code, ..self }
+    }
+
+    /// The code of the refusal that it reports.
+    pub(crate) fn refusal(&self) -> RefusalCode {
+        match self.code {
+            Some(ErrorCode::Refusal(refusal)) => refusal,
+            _ => RefusalCode::Other,
         }
     }
 
@@ -55,10 +68,7 @@ impl HttpError {
 
     /// Status 500 for a refused command. Consul's endpoints differ in the `prefix` of its text.
     pub(crate) fn refused(prefix: &str, failure: Failure) -> Self {
-        Self {
-            refusal: failure.refusal,
-            ..Self::internal(format!("{prefix}{}", failure.message))
-        }
+        Self::internal(format!("{prefix}{}", failure.message)).with_code(ErrorCode::of(&failure))
     }
 
     /// Status 429: a limit was reached, and the request had no effect.
@@ -103,6 +113,7 @@ impl HttpError {
     pub(crate) fn despite_write(text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             follows_write: true,
+            code: Some(ErrorCode::WriteApplied),
             ..Self::internal(text)
         }
     }
@@ -111,6 +122,11 @@ impl HttpError {
     pub(crate) fn no_endpoint() -> Self {
         let text = "Invalid URL path: not a recognized HTTP API endpoint\n";
         Self::new(StatusCode::NOT_FOUND, text)
+    }
+
+    /// A route that needs ACLs, while they are off.
+    pub(crate) fn acl_disabled() -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, texts::ACL_DISABLED).with_code(ErrorCode::AclDisabled)
     }
 
     /// A client that was too slow.
@@ -188,7 +204,7 @@ impl From<Failure> for HttpError {
         };
         error.is_rejection = is_rejection(&failure);
         error.cause = Some(failure.kind);
-        error.refusal = failure.refusal;
+        error.code = Some(ErrorCode::of(&failure));
         if failure.retry_after_ms > 0 {
             error.retry_after_s = Some(failure.retry_after_ms.div_ceil(1000));
         }
@@ -215,6 +231,7 @@ mod tests {
             assert_eq!(error.status, StatusCode::INTERNAL_SERVER_ERROR);
             assert!(error.text.starts_with("the write was applied"));
             assert_eq!(error.retry_after_s, None);
+            assert_eq!(error.code, Some(ErrorCode::WriteApplied));
         }
     }
 

@@ -2,7 +2,6 @@
 
 import { token } from "./login.js";
 import { datacenter } from "./routes.js";
-import * as texts from "./texts.js";
 
 /** How long a request that does not block may take. The server holds one for 7 s while there is no leader. */
 export const TIMEOUT_MS = 15_000;
@@ -13,12 +12,14 @@ export class ApiError extends Error {
    * @param {number} status 0 if no response arrived
    * @param {string} message
    * @param {boolean} isOutcomeUnknown whether the request is a write that may have been applied all the same
+   * @param {string} [code] the header `X-Curia-Error`
    * @param {number} [line] the line of a policy's rules that the error is about
    */
-  constructor(status, message, isOutcomeUnknown, line) {
+  constructor(status, message, isOutcomeUnknown, code, line) {
     super(message);
     this.status = status;
     this.isOutcomeUnknown = isOutcomeUnknown;
+    this.code = code;
     this.line = line;
   }
 }
@@ -27,21 +28,19 @@ export class ApiError extends Error {
  * Whether a request failed because a token does not exist: the user's own, or the one that it asked for.
  * @param {unknown} error
  */
-export const isUnknownToken = (error) => error instanceof ApiError && error.message === texts.ACL_NOT_FOUND;
+export const isUnknownToken = (error) => error instanceof ApiError && error.code === "token-not-found";
 
 /** @param {unknown} error */
 export const isDenied = (error) => error instanceof ApiError && error.status === 403;
 
 /**
  * Whether a write that got an error response may have been applied. Status 500 has many causes, of which only the
- * marked ones and those with these texts are known to change nothing. 502 and 504 come from a proxy.
+ * marked ones and those with these codes are known to change nothing. 502 and 504 come from a proxy.
  * @param {Response} response
- * @param {string} message
  */
-function mayBeApplied({ status, headers }, message) {
+function mayBeApplied({ status, headers }) {
   if (![500, 502, 504].includes(status) || headers.get("X-Curia-Outcome") === "rejected") return false;
-  const isUnsent = [texts.NO_LEADER, texts.NO_SERVERS].some((text) => message.startsWith(text));
-  return !isUnsent && !message.includes(texts.NEEDS_LEVEL);
+  return !["no-leader", "no-servers", "needs-level"].includes(headers.get("X-Curia-Error") ?? "");
 }
 
 /** Whether the agent has ACLs enabled. Both are false until it has answered. */
@@ -134,7 +133,8 @@ async function send(path, options) {
   const isMissing = response.status === 404 && method === "GET" && response.headers.has("X-Consul-Index");
   if (!response.ok && !isMissing) {
     const line = Number(response.headers.get("X-Curia-Error-Line")) || undefined;
-    throw new ApiError(response.status, text.trim(), method !== "GET" && mayBeApplied(response, text), line);
+    const code = response.headers.get("X-Curia-Error") ?? undefined;
+    throw new ApiError(response.status, text.trim(), method !== "GET" && mayBeApplied(response), code, line);
   }
   return {
     data: isMissing || text === "" ? null : parse(text),

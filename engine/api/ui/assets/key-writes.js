@@ -3,7 +3,6 @@
 import { ApiError, pathOf, request } from "./api.js";
 import { fromBase64 } from "./kv.js";
 import { NEVER } from "./lifetime.js";
-import * as texts from "./texts.js";
 
 /** @import { Content } from "./editor.js" */
 /** @typedef {Content & {index: string}} Version */
@@ -12,11 +11,10 @@ import * as texts from "./texts.js";
 export const NO_ENTRY = { value: "", flags: "0", index: "0" };
 
 /**
- * Whether a `POST` was refused by servers that have no TTLs.
+ * Whether a `POST` was refused because the cluster's feature level has no TTLs.
  * @param {unknown} error
  */
-const lacksTtls = (error) =>
-  error instanceof ApiError && (error.status === 405 || error.message.includes(texts.NEEDS_LEVEL));
+const lacksTtls = (error) => error instanceof ApiError && error.code === "needs-level";
 
 /**
  * Writes a key if its modify index is still `index`, and returns the new version, or else `null`.

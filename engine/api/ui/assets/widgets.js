@@ -138,7 +138,7 @@ export function errorNotice(error, refused) {
     return notice("bad", "Unknown token.", "It has expired, was deleted, or is of another datacenter. Log in again.");
   }
   const right = error.message.split(texts.LACKS_PERMISSION)[1]?.split(texts.ANONYMOUS_HINT)[0];
-  if (right) {
+  if (error.code === "permission-denied" && right) {
     const remedy = token() ? "Your token lacks it." : "Log in with a token that has it.";
     return notice("warn", "Permission denied.", `This needs ${right}. ${remedy}`);
   }

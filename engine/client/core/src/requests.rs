@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use curia_wire::{
     ClusterStatus, Command, Failure, FailureKind, Frame, FrameKind, Index, KeyOp, KeyRead,
     KvCommand, KvRange, KvRow, KvVerb, Placement, Query, QueryBody, ReadMode, Reply, ReplyBody,
-    RequestId, ShardId, Token, TxnOps, Wait, encode_propose_frame, limits, texts,
+    RequestId, ShardId, Token, TxnErrorCode, TxnOps, Wait, encode_propose_frame, limits, texts,
 };
 
 use crate::ClientError;
@@ -254,10 +254,9 @@ pub fn take(key: &[u8], index: Index, placement: &Placement) -> Result<Encoded<t
 
 /// The result of [`take`]. A denial is an error, or it would look as if another caller had been first.
 pub fn taken(reply: Reply) -> Result<Written, ClientError> {
-    // A denied transaction has not reached the state, and so has no index.
     if let ReplyBody::Txn(result) = &reply.body
         && let Some(error) = result.errors.first()
-        && reply.index == Index(0)
+        && error.code == TxnErrorCode::PermissionDenied
     {
         return Err(Failure::new(FailureKind::Forbidden, &*error.what).into());
     }

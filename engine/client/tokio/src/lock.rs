@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_client_core::requests;
-use curia_wire::{Index, KvCommand, KvRow, KvVerb, QueryBody, TxnError, texts};
+use curia_wire::{Index, KvCommand, KvRow, KvVerb, QueryBody, TxnError, TxnErrorCode};
 use tokio::{select, time::timeout};
 
 use crate::{
@@ -478,14 +478,12 @@ impl Contender {
 }
 
 /// What the errors of an acquisition mean; `None` if they will not pass.
-/// Only Consul's texts tell them apart, and no read shows a lock-delay.
 fn refused(errors: &[TxnError]) -> Option<Attempt> {
     let of_lock = errors.iter().find(|error| error.op == 1);
-    match of_lock.map(|error| &*error.what) {
-        None => Some(Attempt::Raced),
-        Some(what) if what.ends_with(texts::LOCK_HELD) => Some(Attempt::Raced),
-        Some(what) if what.ends_with(texts::LOCK_DELAYED) => Some(Attempt::Delayed),
-        Some(what) if what.starts_with(texts::INVALID_SESSION) => Some(Attempt::SessionEnded),
+    match of_lock.map(|error| error.code) {
+        None | Some(TxnErrorCode::Conflict) => Some(Attempt::Raced),
+        Some(TxnErrorCode::LockDelay) => Some(Attempt::Delayed),
+        Some(TxnErrorCode::InvalidSession) => Some(Attempt::SessionEnded),
         Some(_) => None,
     }
 }

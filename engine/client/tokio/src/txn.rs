@@ -5,9 +5,8 @@ use std::{ops::RangeInclusive, time::Duration};
 use curia_client_core::requests::{self, Encoded};
 use curia_wire::{
     Addition, Command, Failure, FailureKind, Index, KeyOp, KeyRange, KeyRead, KvPair, KvRow,
-    KvVerb, QueryBody, ReadMode, ReplyBody, Select, Ttl, TxnArgs, TxnError, TxnOp, TxnOps, TxnVerb,
-    limits,
-    verb::{Field, VerbSet},
+    KvVerb, QueryBody, ReadMode, ReplyBody, Select, Ttl, TxnArgs, TxnError, TxnErrorCode, TxnOp,
+    TxnOps, TxnVerb, limits, verb::Field,
 };
 
 use crate::{Client, Committed, Error, Lock, Range, Result, Session, error::unexpected_reply};
@@ -339,16 +338,10 @@ impl Client {
             };
             self.with_read_mode(mode)
                 .query(QueryBody::Txn(command))
-                .await
+                .await?
         } else {
             let shard = self.placement().shard_of(first.key);
-            self.request(&Encoded::command(shard, command)?).await
-        };
-        let reply = match reply {
-            Err(error) if ops.iter().any(|op| op.verb.spec().set != VerbSet::Consul) => {
-                return Err(error.with_release_hint());
-            }
-            reply => reply?,
+            self.request(&Encoded::command(shard, command)?).await?
         };
         if reply.filtered {
             warnings.once("ACLs hide rows of a transaction; the token needs key:read on them");
@@ -360,8 +353,9 @@ impl Client {
                 is_filtered: reply.filtered,
                 counts: result.row_counts,
             }),
-            // A denied transaction has not reached the state, and so has no index.
-            ReplyBody::Txn(result) if reply.index == Index(0) => Err(denied(result.errors)),
+            ReplyBody::Txn(result) if result.errors[0].code == TxnErrorCode::PermissionDenied => {
+                Err(denied(result.errors))
+            }
             ReplyBody::Txn(result) => Err(Error::Aborted(result.errors)),
             _ => Err(unexpected_reply()),
         }

@@ -41,7 +41,8 @@ impl Refusal {
             Self::NoAuthMethod => RefusalCode::NoAuthMethod,
             Self::LoginOutdated => RefusalCode::LoginOutdated,
             Self::LockWithTtl(_) => RefusalCode::TtlWithLock,
-            Self::BelowLevel(_) | Self::Other(_) => RefusalCode::Other,
+            Self::BelowLevel(_) => RefusalCode::NeedsLevel,
+            Self::Other(_) => RefusalCode::Other,
         }
     }
 }
@@ -65,8 +66,10 @@ impl fmt::Display for Refusal {
             Self::BootstrapClosed(reset_index) => {
                 write!(f, "{}{reset_index})", texts::BOOTSTRAP_CLOSED)
             }
-            Self::NoAuthMethod => f.write_str(texts::NO_AUTH_METHOD),
-            Self::LoginOutdated => f.write_str(texts::LOGIN_OUTDATED),
+            Self::NoAuthMethod => f.write_str("Cannot find auth method to delete"),
+            Self::LoginOutdated => {
+                f.write_str("auth methods or binding rules changed during the login; try again")
+            }
             Self::LockWithTtl(key) => {
                 write!(
                     f,
@@ -110,27 +113,27 @@ mod tests {
         for (refusal, code, text) in [
             (
                 BelowLevel(StagedRestore),
-                Code::Other,
+                Code::NeedsLevel,
                 "this restore needs feature level 3",
             ),
             (
                 BelowLevel(Replication),
-                Code::Other,
+                Code::NeedsLevel,
                 "replication needs feature level 3",
             ),
             (
                 BelowLevel(AuthMethods),
-                Code::Other,
+                Code::NeedsLevel,
                 "auth methods need feature level 4",
             ),
             (
                 BelowLevel(ShardedSessions),
-                Code::Other,
+                Code::NeedsLevel,
                 "sessions in several shards need feature level 4",
             ),
             (
                 BelowLevel(ClusterFacts),
-                Code::Other,
+                Code::NeedsLevel,
                 "this command needs feature level 4",
             ),
             (

@@ -82,6 +82,7 @@ impl From<Refusal> for OpError {
     fn from(refusal: Refusal) -> Self {
         let code = match refusal {
             Refusal::LockWithTtl(_) => TxnErrorCode::TtlWithLock,
+            Refusal::InvalidSession(_) => TxnErrorCode::InvalidSession,
             _ => TxnErrorCode::Other,
         };
         Self::new(code, refusal.to_string())
@@ -260,6 +261,11 @@ impl TxnOutcome {
     /// transaction's errors must fit in one frame.
     #[cold]
     fn note_error(&mut self, op: u32, OpError { code, mut what }: OpError) {
+        // A JSON result has only the text.
+        debug_assert!(
+            code == TxnErrorCode::Other || code == TxnErrorCode::of_text(&what),
+            "{code:?}: {what}"
+        );
         let most = match self.errors.len() {
             0..LONG_ERRORS_MAX => limits::MESSAGE_BYTES_MAX,
             _ => SHORT_ERROR_BYTES_MAX,
@@ -422,13 +428,14 @@ fn write(
     match kv::apply(txn, index, &command, scratch) {
         Outcome::Done { ok: true } => {}
         Outcome::Refused(refusal) => return Err(refusal.into()),
+        _ if verb == KvVerb::Lock && sessions::is_delayed(txn.tables(), op.key) => {
+            let what = format!("failed to lock key {key}{}", texts::LOCK_DELAYED);
+            return Err(OpError::new(TxnErrorCode::LockDelay, what));
+        }
         _ => {
             return Err(OpError::conflict(match verb {
                 KvVerb::DeleteCas => format!("failed to delete key {key}, index is stale"),
-                KvVerb::Lock if sessions::is_delayed(txn.tables(), op.key) => {
-                    format!("failed to lock key {key}{}", texts::LOCK_DELAYED)
-                }
-                KvVerb::Lock => format!("failed to lock key {key}{}", texts::LOCK_HELD),
+                KvVerb::Lock => format!("failed to lock key {key}, lock is already held"),
                 KvVerb::Unlock => format!(
                     "failed to unlock key {key}, lock isn't held, or is held by another session"
                 ),

@@ -7,8 +7,8 @@ use base64::Engine;
 use curia_fsm::{TxnOutcome, TxnRow};
 use curia_state::KvRow;
 use curia_syntax::durations::print_duration;
-use serde::Serialize;
-use wire::{TxnError, texts};
+use serde::{Deserialize, Serialize};
+use wire::{TxnError, TxnErrorCode, texts};
 
 use crate::{
     catalog::{ShownCheck, ShownNode, ShownService},
@@ -75,6 +75,28 @@ pub fn failed(errors: &[TxnError]) -> Vec<u8> {
         results: None,
         errors: Some(errors.collect()),
     })
+}
+
+/// The errors in the body of a transaction that failed. The body is Consul's, so their texts give their codes.
+pub fn errors_of(body: &[u8]) -> Option<Vec<TxnError>> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Failed {
+        errors: Vec<FailedOp>,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct FailedOp {
+        op_index: u32,
+        what: String,
+    }
+    let Failed { errors } = serde_json::from_slice(body).ok()?;
+    let with_code = |FailedOp { op_index: op, what }| TxnError {
+        op,
+        code: TxnErrorCode::of_text(&what),
+        what,
+    };
+    Some(errors.into_iter().map(with_code).collect())
 }
 
 /// A key's remaining time to live as its row shows it, such as `29.5s`.
@@ -181,12 +203,13 @@ mod tests {
         outcome.errors.push(TxnError {
             op: 1,
             what,
-            code: wire::TxnErrorCode::Other,
+            code: TxnErrorCode::NotFound,
         });
         let failed = result(&outcome);
         let text = r#"{"Results":null,"Errors":[{"OpIndex":1,"What":"key \"a\" doesn't exist"}]}"#;
         assert_eq!(failed, text.as_bytes());
         assert!(is_failure(&failed));
+        assert_eq!(errors_of(&failed), Some(outcome.errors));
     }
 
     fn run(fsm: &mut Fsm, ops: Vec<MixedOp>) -> TxnOutcome {

@@ -83,7 +83,7 @@ fn a_refusal_has_its_code_on_every_way() {
                 "invalid session \"gone\"",
             ),
             ("unknown", RefusalCode::TokenNotFound, "ACL not found"),
-            ("", RefusalCode::Other, "Permission denied: "),
+            ("", RefusalCode::PermissionDenied, "Permission denied: "),
         ] {
             let ReplyBody::Failed(failure) = ask(&mut raw, &lock, token).0 else {
                 panic!("the lock was not refused with {text:?}");

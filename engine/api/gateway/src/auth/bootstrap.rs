@@ -8,7 +8,7 @@ use curia_query::acl::Duties;
 use wire::{Failure, ReadMode, RefusalCode, texts};
 
 use super::{
-    AccessState, ask, forbidden, internal,
+    AccessState, ask, forbidden, forbidden_by, internal,
     ready::{initial_management, initialization_query, until},
 };
 use crate::Cluster;
@@ -70,10 +70,7 @@ pub async fn with_bootstrap_hint<G: Cluster>(gateway: &G, failure: Failure) -> F
     if info.datacenter != info.primary_datacenter || !initial_management(&info.acl).is_empty() {
         return failure;
     }
-    forbidden(format!(
-        "ACL system must be bootstrapped before making any requests that require authorization: {}",
-        texts::ACL_NOT_FOUND
-    ))
+    forbidden_by(RefusalCode::NotBootstrapped, texts::NOT_BOOTSTRAPPED)
 }
 
 /// The reset index of a primary datacenter; 0 if the first bootstrap is open to any caller.

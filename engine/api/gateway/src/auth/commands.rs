@@ -28,7 +28,7 @@ use wire::{Failure, FailureKind, ReadMode, TxnError};
 use super::{
     bootstrap::check_bootstrap,
     config_entries::config_entry,
-    forbidden,
+    denied_op, forbidden,
     held::{Held, Lookup},
     keys::check_key,
     own_reads::ask,
@@ -333,11 +333,9 @@ pub async fn wrong_ops<G: Cluster>(
     for (op, at) in ops.iter().zip(0..) {
         match check_op(&held, principal, op, &mut put) {
             Ok(()) => {}
-            Err(failure) if failure.kind == FailureKind::Forbidden => wrong.push(TxnError {
-                op: at,
-                what: failure.message,
-                code: wire::TxnErrorCode::Other,
-            }),
+            Err(failure) if failure.kind == FailureKind::Forbidden => {
+                wrong.push(denied_op(at, failure.message))
+            }
             Err(failure) => return Err(failure),
         }
     }

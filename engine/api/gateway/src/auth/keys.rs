@@ -17,7 +17,7 @@ use wire::{
     verb::{Permission, Target},
 };
 
-use super::{forbidden, internal, principal::Principal, resolver::AclResolver};
+use super::{denied_op, forbidden, internal, principal::Principal, resolver::AclResolver};
 use crate::{Answer, AnswerBody, key_stream::KeyStream};
 
 /// Authorizes a read of `key`, or with `many` of the prefix `key`.
@@ -188,14 +188,9 @@ pub fn wrong_keys(principal: &Principal, ops: &TxnOps<'_>) -> Vec<TxnError> {
     let checked = ops
         .keys()
         .map(|(verb, key)| check_key(principal, verb, key));
-    let wrong = checked.zip(0..).filter_map(|(checked, op)| {
-        let what = checked.err()?;
-        Some(TxnError {
-            op,
-            what,
-            code: wire::TxnErrorCode::Other,
-        })
-    });
+    let wrong = checked
+        .zip(0..)
+        .filter_map(|(checked, op)| Some(denied_op(op, checked.err()?)));
     wrong.collect()
 }
 

@@ -86,11 +86,30 @@ pub use stamps::TokenStamps;
 pub use state::{AccessState, PrimaryContact};
 pub use watches::{WatchScope, scope_changed};
 pub use wire::texts::ACL_NOT_FOUND;
-use wire::{Failure, FailureKind};
+use wire::{Failure, FailureKind, RefusalCode, TxnError, TxnErrorCode};
 
 /// The failure for a missing permission.
 pub fn forbidden(text: impl Into<String>) -> Failure {
-    Failure::new(FailureKind::Forbidden, text)
+    forbidden_by(RefusalCode::PermissionDenied, text)
+}
+
+/// The failure for a request that ACLs refuse.
+pub fn forbidden_by(refusal: RefusalCode, text: impl Into<String>) -> Failure {
+    Failure {
+        refusal,
+        ..Failure::new(FailureKind::Forbidden, text)
+    }
+}
+
+/// The error of a transaction's operation that lacks a permission.
+pub fn denied_op(op: u32, what: String) -> TxnError {
+    let code = TxnErrorCode::PermissionDenied;
+    TxnError { op, what, code }
+}
+
+/// The failure for a token that does not exist.
+pub fn token_not_found() -> Failure {
+    forbidden_by(RefusalCode::TokenNotFound, ACL_NOT_FOUND)
 }
 
 fn internal(text: impl Into<String>) -> Failure {

@@ -9,16 +9,16 @@ use curia_fsm::{
     records::RecordOp,
     txn_catalog::{KvOp, MixedOp, MixedTxn},
 };
-use curia_query::txn::{failed, is_failure};
+use curia_query::txn::{errors_of, failed, is_failure};
 use curia_state::{Feature, tree::prefix_successor};
-use serde::Deserialize;
 use wire::{
-    Command, Failure, KeyRange, KeyRead, TxnError, TxnErrorCode, TxnOp, TxnOps, TxnVerb,
+    Command, Failure, KeyRange, KeyRead, TxnError, TxnOp, TxnOps, TxnVerb,
     limits::{COMMAND_BYTES_MAX, TXN_OPS_MAX},
     verb::{Permission, Target},
 };
 
 use super::{
+    denied_op,
     filter::{AclFilter, Filtered},
     principal::Principal,
 };
@@ -93,25 +93,12 @@ impl Narrowed {
     }
 
     fn renumber_document(&self, document: Bytes) -> Bytes {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct Failed {
-            errors: Vec<FailedOp>,
-        }
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct FailedOp {
-            op_index: u32,
-            what: String,
-        }
         if !is_failure(&document) {
             return document;
         }
-        let Ok(Failed { errors }) = serde_json::from_slice(&document) else {
+        let Some(mut errors) = errors_of(&document) else {
             return document;
         };
-        let errors = errors.into_iter().map(|op| error(op.op_index, op.what));
-        let mut errors = errors.collect();
         self.renumber_errors(&mut errors);
         failed(&errors).into()
     }
@@ -152,11 +139,6 @@ fn hides(principal: &Principal, verb: TxnVerb, key: &[u8]) -> bool {
         }
 }
 
-fn error(op: u32, what: String) -> TxnError {
-    let code = TxnErrorCode::Other;
-    TxnError { op, what, code }
-}
-
 /// A transaction while it is narrowed.
 struct Narrower<'a> {
     principal: &'a Principal,
@@ -189,7 +171,7 @@ impl<'a> Narrower<'a> {
         let mut is_filtered = false;
         for (op, at) in std::mem::take(&mut self.given.ops).into_iter().zip(0..) {
             let reads = match &op {
-                MixedOp::Kv(op) => self.narrow(op.op()).map_err(|what| error(at, what))?,
+                MixedOp::Kv(op) => self.narrow(op.op()).map_err(|what| denied_op(at, what))?,
                 _ => None,
             };
             counts.push(reads.as_ref().map_or(1, Vec::len));

@@ -45,13 +45,14 @@ use curia_runtime::{
 };
 use curia_state::AclMode;
 use subtle::ConstantTimeEq;
-use wire::{Failure, ReadMode, texts};
+use wire::{Failure, ReadMode};
 
 use self::lookup::{Found, Lookup, initial_anonymous};
 use super::{
-    AccessState, Purpose, ReplicatedMode, forbidden, hides_secrets, internal,
+    AccessState, Purpose, ReplicatedMode, hides_secrets, internal,
     lookups::TokenLookups,
     principal::{Bearer, Principal},
+    token_not_found,
 };
 use crate::{Cluster, ServerInfo};
 
@@ -296,7 +297,7 @@ impl AclResolver {
             Found::Elsewhere(None) if secret == ANONYMOUS_SECRET => (initial_anonymous(), None),
             Found::Elsewhere(None) => {
                 self.lookups.not_found(secret);
-                return Ok(Err(not_found()));
+                return Ok(Err(token_not_found()));
             }
             Found::Nowhere(why) => {
                 // A token that was here is deleted. After any change, another may have arrived and been deleted.
@@ -380,7 +381,7 @@ impl AclResolver {
         }
     }
 
-    /// On a client agent: a server has answered a request with this token with [`texts::ACL_NOT_FOUND`]. That may refer
+    /// On a client agent: a server has answered a request with this token with [`token_not_found`]. That may refer
     /// to another token, which the request names, so the leader is asked. The token is unknown until it answers.
     pub async fn note_unknown<G: Cluster>(&self, gateway: &G, secret: &str) {
         if !self.is_unknown(secret) {
@@ -615,7 +616,7 @@ impl AclResolver {
                 is_provisional: false,
                 version: None,
             })))),
-            _ if self.lookups.is_not_found(secret) => Err(not_found()),
+            _ if self.lookups.is_not_found(secret) => Err(token_not_found()),
             _ => Err(why),
         }
     }
@@ -666,15 +667,8 @@ fn has_room_to_merge() -> bool {
 /// The token's principal, unless the token has expired.
 fn alive(bearer: &Rc<Bearer>) -> Result<Principal, Failure> {
     match bearer.has_expired() {
-        true => Err(not_found()),
+        true => Err(token_not_found()),
         false => Ok(Principal(Some(Rc::clone(bearer)))),
-    }
-}
-
-fn not_found() -> Failure {
-    Failure {
-        refusal: wire::RefusalCode::TokenNotFound,
-        ..forbidden(texts::ACL_NOT_FOUND)
     }
 }
 

@@ -144,7 +144,7 @@ pub(crate) async fn transfer_leader<G: Gateway>(
 /// The response to a failed operation. A refusal has the leader's text without a prefix, as in Consul.
 pub(crate) fn operation_error(failure: Failure) -> HttpError {
     match failure.kind {
-        FailureKind::Refused => HttpError::internal(failure.message),
+        FailureKind::Refused => HttpError::refused("", failure),
         FailureKind::Invalid => HttpError::new(
             StatusCode::NOT_IMPLEMENTED,
             "the leader runs a version of curia that does not support this operation: upgrade all \

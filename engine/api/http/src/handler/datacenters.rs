@@ -12,7 +12,7 @@ use curia_query::AclQuery;
 use http::{HeaderValue, Method, StatusCode, request::Parts};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
-use wire::texts;
+use wire::error_code::ErrorCode;
 
 use super::{
     call::{Call, Outcome, decode},
@@ -38,7 +38,8 @@ pub(crate) fn forward<'a, G: Gateway>(
     Box::pin(async move {
         let (context, parts) = (request.context, request.parts);
         let Some(wan) = context.wan.get() else {
-            return Err(HttpError::internal(NoRoute::Unknown.text()));
+            let error = HttpError::internal(NoRoute::Unknown.text());
+            return Err(error.with_code(ErrorCode::UnknownDatacenter));
         };
         let destination = Destination::new(wan.links(datacenter)?);
         let token = context.token(parts, &Params::parse(parts.uri.query())?);
@@ -50,7 +51,7 @@ pub(crate) fn forward<'a, G: Gateway>(
             token
         };
         let mut token = HeaderValue::from_bytes(token.as_bytes())
-            .map_err(|_| HttpError::new(StatusCode::FORBIDDEN, texts::ACL_NOT_FOUND))?;
+            .map_err(|_| curia_gateway::auth::token_not_found())?;
         token.set_sensitive(true);
         let mut parts = parts.clone();
         parts.headers.insert(X_CONSUL_TOKEN, token);

@@ -23,7 +23,7 @@ use futures_lite::{FutureExt, StreamExt, future::poll_fn, stream};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts,
 };
-use wire::{FailureKind, KvRow};
+use wire::{FailureKind, KvRow, error_code::ErrorCode};
 
 use super::{
     account::application_at,
@@ -48,6 +48,7 @@ use crate::{
         path::{self, Family, Route},
     },
     response::{
+        error_codes,
         json::Style,
         kv_result,
         reply::{Content, Reply},
@@ -172,6 +173,7 @@ fn reply<R: RowStream>(response: Response<LinkBody>) -> Reply<R> {
     let (mut head, body) = response.into_parts();
     head.headers.remove(header::CONTENT_LENGTH);
     head.headers.remove(X_CURIA_LIST);
+    error_codes::add_missing(head.status, &mut head.headers, &body);
     Reply {
         status: head.status,
         common: Default::default(),
@@ -536,9 +538,11 @@ impl From<LinkError> for HttpError {
             LinkError::NotActedOn(_) => FailureKind::NoLeader,
             LinkError::OutcomeUnknown(_) => FailureKind::OutcomeUnknown,
         };
+        let failure = wire::Failure::from(error);
         Self {
             cause: Some(kind),
-            ..Self::internal(error.to_string())
+            code: Some(ErrorCode::of(&failure)),
+            ..Self::internal(failure.message)
         }
     }
 }

@@ -8,6 +8,7 @@ use curia_gateway::auth::Principal;
 use curia_syntax::json::string_len;
 use http::StatusCode;
 use wire::WireError;
+use wire::{RefusalCode, error_code::ErrorCode};
 
 use crate::error::HttpError;
 
@@ -111,7 +112,8 @@ impl Complexity {
             wire::texts::PERMISSION_DENIED,
             self.values
         );
-        Err(HttpError::new(StatusCode::FORBIDDEN, text))
+        let code = ErrorCode::Refusal(RefusalCode::PermissionDenied);
+        Err(HttpError::new(StatusCode::FORBIDDEN, text).with_code(code))
     }
 }
 

@@ -25,6 +25,7 @@
 //! [equal pieces are kept once](curia_runtime::unsent).
 
 pub(crate) mod date;
+pub(crate) mod error_codes;
 pub(crate) mod gzip;
 pub(crate) mod head;
 pub(crate) mod json;

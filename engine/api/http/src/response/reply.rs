@@ -28,9 +28,10 @@ use curia_runtime::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use hyper::body::{Body, Frame, SizeHint};
-use wire::{Index, ReadMode};
+use wire::{Index, ReadMode, TxnError};
 
 use super::{
+    error_codes,
     head::{Common, Media},
     json::Style,
     json_body::JsonBody,
@@ -181,6 +182,9 @@ impl<R: RowStream> Reply<R> {
 
     pub(crate) fn refusal(refusal: HttpError) -> Self {
         let mut reply = Self::text(refusal.status, refusal.text);
+        if let Some(code) = refusal.code {
+            error_codes::set(&mut reply.headers, code.name());
+        }
         if let Some(seconds) = refusal.retry_after_s {
             reply
                 .headers
@@ -196,6 +200,13 @@ impl<R: RowStream> Reply<R> {
                 .insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         reply
+    }
+
+    /// Makes it the response to a transaction that has failed.
+    pub(crate) fn failed_txn(mut self, errors: &[TxnError]) -> Self {
+        self.status = StatusCode::CONFLICT;
+        error_codes::set_of_txn(&mut self.headers, errors);
+        self
     }
 
     pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {

@@ -19,7 +19,7 @@ use std::{
 
 use curia_client_core::clusters::ClusterChoice;
 use ureq::{Error, Timeout};
-use wire::texts;
+use wire::{FailureKind, error_code::ErrorCode};
 
 use super::{Begun, Called, Client, Effect, Reply, endpoint::Endpoint, partial};
 use crate::error::CliError;
@@ -214,10 +214,10 @@ fn is_about_its_agent(path: &str) -> bool {
 
 /// Whether an agent has refused a request without any effect, for a cause that another agent may not have.
 fn is_declined(reply: &Reply) -> bool {
-    let causes = [texts::NO_LEADER, texts::NO_SERVERS, texts::SERVER_REMOVED];
-    match reply.status {
-        429 => true,
-        500 => (causes.iter()).any(|cause| reply.body.starts_with(cause.as_bytes())),
-        _ => false,
-    }
+    use ErrorCode::{Kind, NoServers, ServerRemoved};
+    reply.status == 429
+        || matches!(
+            reply.code(),
+            Some(Kind(FailureKind::NoLeader) | NoServers | ServerRemoved)
+        )
 }

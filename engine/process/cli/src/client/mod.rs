@@ -4,6 +4,7 @@
 //! that got no response is an `Err`, and a response with any status is a [`Reply`].
 
 mod address;
+mod codes;
 mod credentials;
 mod endpoint;
 pub(crate) mod events;
@@ -32,6 +33,7 @@ pub(crate) use partial::warn_of_acls;
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use ureq::{Agent, Body, RequestBuilder, SendBody, Timeout, http::Response};
+use wire::error_code::{ERROR_HEADER, ErrorCode, TXN_ERRORS_HEADER};
 
 use crate::{error::CliError, format::output::note};
 
@@ -153,6 +155,10 @@ pub(crate) struct Reply {
     pub(crate) lacks_leader: bool,
     /// Whether it has `X-Curia-Outdated`.
     pub(crate) is_from_outdated_server: bool,
+    /// `X-Curia-Error`, for [`Self::code`].
+    pub(crate) error_name: Option<String>,
+    /// `X-Curia-Txn-Errors`, for [`Self::failed_ops`].
+    pub(crate) txn_errors: Option<String>,
     pub(crate) body: Vec<u8>,
 }
 
@@ -437,6 +443,8 @@ impl Client {
         let is_of_range = header("X-Curia-Range").is_some();
         let next_page_after = header("X-Curia-Next");
         let is_audited = header("X-Curia-Audited").is_some();
+        let error_name = header(ERROR_HEADER);
+        let txn_errors = header(TXN_ERRORS_HEADER);
         self.warn_if_outdated(response.headers());
         let warnings = response.headers().get_all("X-Curia-Warning").iter();
         let warnings = warnings
@@ -464,6 +472,8 @@ impl Client {
             is_audited,
             lacks_leader,
             is_from_outdated_server,
+            error_name,
+            txn_errors,
             body,
         })
     }
@@ -549,7 +559,7 @@ impl Reply {
             ),
             None => String::from_utf8_lossy(&self.body).trim_end().to_owned(),
         };
-        let remedy = if self.status == 401 && why == wire::texts::ACL_DISABLED {
+        let remedy = if self.code() == Some(ErrorCode::AclDisabled) {
             "\nThis command needs ACLs: start the agents with acl.enabled, as in `curia agent -dev -set=acl.enabled=true`"
         } else {
             ""

@@ -5,6 +5,7 @@ use std::{process::ExitCode, time::Duration};
 use clap::Args;
 use curia_membership::status::{ServerRow, Status, Verdict, bytes_text, ms_text};
 use curia_runtime::monitor::line::escape_controls;
+use wire::error_code::ErrorCode;
 
 use crate::{
     client::{Client, flags::ClientFlags},
@@ -87,11 +88,11 @@ fn fetch(client: &Client) -> Result<Vec<u8>, CliError> {
     let json = |status: Status| serde_json::to_vec(&status).expect("a status is plain data");
     let reply = client.get("/v1/operator/status", &[])?;
     match reply.status {
-        500.. if reply.body.starts_with(wire::texts::NO_SERVERS.as_bytes()) => {
+        500.. if reply.code() == Some(ErrorCode::NoServers) => {
             Ok(json(Status::without_servers(&reply.refusal().0)))
         }
         // A removed or outdated server cannot look up tokens.
-        500.. if reply.refusal().0.contains(wire::texts::SERVER_REMOVED) => {
+        500.. if reply.code() == Some(ErrorCode::ServerRemoved) => {
             Ok(json(Status::at_removed_server("")))
         }
         500.. if reply.is_from_outdated_server => {

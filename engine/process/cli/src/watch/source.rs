@@ -259,6 +259,8 @@ mod tests {
             is_audited: false,
             lacks_leader: false,
             is_from_outdated_server: false,
+            error_name: None,
+            txn_errors: None,
             body: body.into(),
         }
     }

@@ -52,7 +52,10 @@ pub fn needs_level(feature: Feature, level: u32) -> Failure {
         texts::NEEDS_LEVEL,
         feature.level()
     );
-    Failure::new(FailureKind::Refused, why)
+    Failure {
+        refusal: wire::RefusalCode::NeedsLevel,
+        ..Failure::new(FailureKind::Refused, why)
+    }
 }
 
 /// Whether a read is answered at any level: the status, and the lookups of an operator's token.

@@ -7,7 +7,7 @@ use curia_fsm::{
 };
 use curia_gateway::{
     Gateway,
-    auth::{AccessState, ask, forbidden, unix_time_ns},
+    auth::{AccessState, ask, forbidden, forbidden_by, unix_time_ns},
 };
 use curia_io::random::random_uuid;
 use curia_query::AclQuery;
@@ -50,7 +50,8 @@ pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         let Some(stored) = methods::StoredMethod::read(&mut call, &request.authmethod).await?
         else {
             let name = &request.authmethod;
-            return Err(forbidden(format!("ACL not found: auth method {name:?} not found")).into());
+            let why = format!("ACL not found: auth method {name:?} not found");
+            return Err(forbidden_by(RefusalCode::NoAuthMethod, why).into());
         };
         let (verifier, name) = (&context.verifier, &stored.name);
         let unusable = |why| HttpError::internal(format!("auth method {name:?}: {why}"));
@@ -110,7 +111,7 @@ pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
                            existing role or policy";
                 return Err(forbidden(why).into());
             }
-            Err(error) if error.refusal == RefusalCode::LoginOutdated => {}
+            Err(error) if error.refusal() == RefusalCode::LoginOutdated => {}
             Err(error) => return Err(error),
         }
     }

@@ -187,9 +187,10 @@ pub(super) async fn write<G: Gateway>(
     let written = gateway.server()?.record(command.encode()).await;
     call.admitted.note_result(&written);
     written.map_err(|failure| match failure.kind {
-        FailureKind::Refused if failure.refusal == RefusalCode::NoAuthMethod => {
-            HttpError::new(StatusCode::NOT_FOUND, failure.message)
-        }
+        FailureKind::Refused if failure.refusal == RefusalCode::NoAuthMethod => HttpError {
+            status: StatusCode::NOT_FOUND,
+            ..HttpError::refused("", failure)
+        },
         FailureKind::Refused => HttpError::refused("", failure),
         _ => failure.into(),
     })

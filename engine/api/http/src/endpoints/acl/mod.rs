@@ -25,8 +25,8 @@ use curia_fsm::{
 use curia_gateway::{
     Gateway,
     auth::{
-        Principal, ask, check_bootstrap, forbidden, hides_secrets, prepare_token_deletion,
-        unix_time_ns,
+        Principal, ask, check_bootstrap, forbidden_by, hides_secrets, prepare_token_deletion,
+        token_not_found, unix_time_ns,
     },
 };
 use curia_io::random::random_uuid;
@@ -35,7 +35,7 @@ use curia_state::records::{AclToken, PolicyLink};
 use curia_syntax::go_compat::parse_bool;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use wire::{FailureKind, ReadMode, RefusalCode, texts};
+use wire::{FailureKind, ReadMode, RefusalCode};
 
 use crate::{
     error::HttpError,
@@ -53,10 +53,7 @@ const X_CURIA_OUTCOME: HeaderName = HeaderName::from_static("x-curia-outcome");
 pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
     // With ACLs off, a client agent may still enforce the mode of a lost cluster, which only that route lowers.
     if !call.context.acl_resolver.is_enabled() && rest != "mode" {
-        return Err(HttpError::new(
-            StatusCode::UNAUTHORIZED,
-            wire::texts::ACL_DISABLED,
-        ));
+        return Err(HttpError::acl_disabled());
     }
     let (kind, argument) = rest.split_once('/').unwrap_or((rest, ""));
     let argument = &*decode_name(kind, argument);
@@ -155,7 +152,7 @@ fn whole() -> View {
 
 /// Consul's answer for a token that does not exist. Some clients take a 404 for an empty result.
 fn no_token() -> HttpError {
-    forbidden(texts::ACL_NOT_FOUND).into()
+    token_not_found().into()
 }
 
 /// Consul's answer for a policy or role that does not exist.
@@ -225,9 +222,10 @@ async fn bootstrap<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let secret = request::bootstrap_secret(&body)?;
     let file = call.context.info.data_dir.join(RESET_FILE);
     let reset_index = reset_index(&file);
-    let refused = |error: HttpError| match error.refusal {
+    let refused = |error: HttpError| match error.refusal() {
         RefusalCode::BootstrapClosed => {
-            forbidden(format!("Permission denied: {}", error.text)).into()
+            let why = format!("Permission denied: {}", error.text);
+            forbidden_by(RefusalCode::BootstrapClosed, why).into()
         }
         _ => error,
     };

@@ -264,8 +264,7 @@ async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 /// Sets one of the agent's own tokens.
 async fn set_token<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     if !call.context.info.has_acls() {
-        let text = wire::texts::ACL_DISABLED;
-        return Err(HttpError::new(StatusCode::UNAUTHORIZED, text));
+        return Err(HttpError::acl_disabled());
     }
     let update: Value = call.json().await?;
     let Some(kind) = TokenKind::parse(name) else {

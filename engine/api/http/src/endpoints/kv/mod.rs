@@ -370,7 +370,7 @@ fn parse_put(key: &[u8], params: &Params<'_>) -> Result<KvWrite, HttpError> {
 /// Adds to the error for an unknown session why its id is not a UUID.
 fn with_uuid_error(error: HttpError, session: &str) -> HttpError {
     match ids::check_uuid(session) {
-        Err(why) if error.refusal == RefusalCode::InvalidSession => {
+        Err(why) if error.refusal() == RefusalCode::InvalidSession => {
             let text = format!("{}: {why}", error.text).into();
             HttpError { text, ..error }
         }

@@ -36,6 +36,7 @@ use crate::{
         ttl,
     },
     response::{
+        error_codes,
         json::Style,
         reply::{Content, Reply, not_allowed},
     },
@@ -304,13 +305,16 @@ fn reply<R: RowStream>(
     style: Style,
 ) -> Reply<R> {
     if let Some(error) = result.errors.pop() {
-        return match error.code {
+        let status = match error.code {
             TxnErrorCode::Conflict if verb == TxnVerb::CasTtl => {
-                Reply::written(false, index.0, style)
+                return Reply::written(false, index.0, style);
             }
-            TxnErrorCode::NotFound => Reply::text(StatusCode::NOT_FOUND, error.what.into()),
-            _ => Reply::text(StatusCode::CONFLICT, error.what.into()),
+            TxnErrorCode::NotFound => StatusCode::NOT_FOUND,
+            _ => StatusCode::CONFLICT,
         };
+        let mut reply = Reply::text(status, error.what.into());
+        error_codes::set(&mut reply.headers, error.code.name());
+        return reply;
     }
     let row = (!result.is_empty()).then(|| result.row(0));
     let json = |text: Bytes| Reply::json(Content::Whole(text)).index(index.0);

@@ -202,18 +202,15 @@ async fn put<G: Gateway>(
     }
     let mut ops = Vec::with_capacity(items.len());
     for (at, (item, value)) in items.iter().zip(&values).enumerate() {
-        let checked = key_op::of(item, value).and_then(|op| {
-            let op = TxnOp::from(op);
-            auth::check_key(principal, op.verb, op.key)?;
+        let checked = key_op::of(item, value).map_err(|what| invalid(at, what));
+        let checked = checked.map(TxnOp::from).and_then(|op| {
+            auth::check_key(principal, op.verb, op.key)
+                .map_err(|what| curia_gateway::auth::denied_op(at as u32, what))?;
             Ok(op)
         });
         match checked {
             Ok(op) => ops.push(op),
-            Err(what) => errors.push(TxnError {
-                op: at as u32,
-                what,
-                code: wire::TxnErrorCode::Other,
-            }),
+            Err(error) => errors.push(error),
         }
     }
     if !errors.is_empty() {
@@ -255,6 +252,15 @@ async fn put<G: Gateway>(
         false => failed(&result.errors, None, style),
     };
     Ok(reply.filtered(is_filtered))
+}
+
+/// The error of an operation that is wrong in any state. An overlong session has the text of one that does not exist.
+fn invalid(at: usize, what: String) -> TxnError {
+    TxnError {
+        op: at as u32,
+        code: wire::TxnErrorCode::of_text(&what),
+        what,
+    }
 }
 
 /// Whether a transaction fits into one entry of the log; its body may be longer.
@@ -361,11 +367,7 @@ async fn mixed<G: Gateway>(
         };
         match parsed {
             Ok(op) => ops.push(op),
-            Err(what) => errors.push(TxnError {
-                op: at as u32,
-                what,
-                code: wire::TxnErrorCode::Other,
-            }),
+            Err(what) => errors.push(invalid(at, what)),
         }
     }
     request.admitted.is_write.set(!reads_only);
@@ -498,18 +500,16 @@ fn failed<R: curia_gateway::RowStream>(
     read: Option<Level>,
     style: Style,
 ) -> Reply<R> {
-    let errors = errors.iter().map(|error| FailedOp {
+    let shown = errors.iter().map(|error| FailedOp {
         op_index: error.op,
         what: &error.what,
     });
     let failed = Failed {
         results: None,
-        errors: errors.collect(),
+        errors: shown.collect(),
         read,
     };
-    let mut reply = Reply::json(Content::Whole(document(&failed, style)));
-    reply.status = StatusCode::CONFLICT;
-    reply
+    Reply::json(Content::Whole(document(&failed, style))).failed_txn(errors)
 }
 
 /// The fields of Consul's `QueryMeta` that responses include.

@@ -15,7 +15,10 @@ use curia_gateway::{
     AnswerBody, Gateway, ServerRequests, audit::Effect, deletions::Deletions, metrics::Timed,
     rate_limit::Rated,
 };
-use curia_query::{RecordQuery, txn::is_failure};
+use curia_query::{
+    RecordQuery,
+    txn::{errors_of, is_failure},
+};
 use curia_state::records::{Node, Service};
 use http::StatusCode;
 use serde::Deserialize;
@@ -224,12 +227,12 @@ fn seen(
 }
 
 fn reply<R: curia_gateway::RowStream>(document: Bytes, style: Style) -> Reply<R> {
-    let failed = is_failure(&document);
-    let mut reply = Reply::json(Content::Whole(json::styled(document, style)));
-    if failed {
-        reply.status = StatusCode::CONFLICT;
+    let errors = is_failure(&document).then(|| errors_of(&document).unwrap_or_default());
+    let reply = Reply::json(Content::Whole(json::styled(document, style)));
+    match errors {
+        Some(errors) => reply.failed_txn(&errors),
+        None => reply,
     }
-    reply
 }
 
 #[cfg(test)]

@@ -192,7 +192,7 @@ fn failure(error: HttpError) -> Failure {
     };
     Failure {
         retry_after_ms: error.retry_after_s.unwrap_or(0) * 1000,
-        refusal: error.refusal,
+        refusal: error.refusal(),
         ..Failure::new(kind, error.text)
     }
 }

@@ -206,19 +206,21 @@ pub(crate) fn bootstrap(flags: &Bootstrap) -> Result<(), CliError> {
     crate::format::output::make_private();
     let made = Client::new(&flags.client)?
         .put("/v1/acl/bootstrap", &[], &body)
-        .and_then(|reply| reply.success())
-        .map_err(with_way_to_reset)
+        .and_then(bootstrapped)
         .context("Failed ACL bootstrapping")?;
     flags.shape.print(&made, show::token)
 }
 
-/// The server's text is Consul's, and names no remedy.
-fn with_way_to_reset(CliError(mut why): CliError) -> CliError {
-    if why.contains(wire::texts::BOOTSTRAP_CLOSED) {
-        why += "\nIf no management token is left, write that index to the file acl-bootstrap-reset in this \
-                server's data directory, and repeat the command";
+/// The body of a successful bootstrap. The text of a refusal is Consul's, and names no remedy.
+fn bootstrapped(reply: crate::client::Reply) -> Result<Vec<u8>, CliError> {
+    if reply.is_refused_with(wire::RefusalCode::BootstrapClosed) {
+        return Err(CliError(
+            reply.refusal().0
+                + "\nIf no management token is left, write that index to the file acl-bootstrap-reset in this \
+                   server's data directory, and repeat the command",
+        ));
     }
-    CliError(why)
+    reply.success()
 }
 
 pub(super) fn run(command: &TokenCommand) -> Result<(), CliError> {

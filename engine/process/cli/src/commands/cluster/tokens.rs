@@ -10,7 +10,7 @@ use std::{
 use curia_runtime::clock::unix_time;
 use serde::Deserialize;
 use serde_json::json;
-use wire::texts;
+use wire::RefusalCode;
 
 use super::{
     folder::Folder,
@@ -152,7 +152,8 @@ fn consistent() -> [String; 1] {
 
 /// Whether a reply says that a token does not exist. A blocked route has the status 403 too.
 pub(super) fn is_unknown_token(reply: &Reply) -> bool {
-    reply.status == 403 && String::from_utf8_lossy(&reply.body).contains(texts::ACL_NOT_FOUND)
+    reply.is_refused_with(RefusalCode::TokenNotFound)
+        || reply.is_refused_with(RefusalCode::NotBootstrapped)
 }
 
 /// The accessor ID of the client's own token; `None` if that does not exist.

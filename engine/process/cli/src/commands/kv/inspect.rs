@@ -41,7 +41,7 @@ pub(super) fn get(client: &Client, command: &str, query: &[String]) -> Result<Re
     let reply = client.get(&path, query).context(&getting)?;
     match reply.status {
         200 => Ok(reply),
-        500 if reply.body.starts_with(wire::texts::NO_LEADER.as_bytes()) => Err(CliError(format!(
+        _ if reply.has_found_no_leader() => Err(CliError(format!(
             "{getting}: the cluster has no leader; -stale reads the state of one server"
         ))),
         _ => Err(reply.refusal()).context(getting),

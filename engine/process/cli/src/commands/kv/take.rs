@@ -1,8 +1,8 @@
 //! `curia kv take`: the deletion that claims a key.
 
 use clap::Args;
-use serde_json::{Value, json};
-use wire::texts;
+use serde_json::json;
+use wire::TxnErrorCode;
 
 use super::{fail, key_of, number, report_outcome};
 use crate::{
@@ -57,11 +57,9 @@ fn take(client: &Client, key: &str, index: u64) -> Result<bool, CliError> {
         return reply.success().map(|_| true);
     }
     // A denial has the same status, and must not look as if another worker had been first.
-    let result: Value = serde_json::from_slice(&reply.body).map_err(|_| reply.refusal())?;
-    let errors = result["Errors"].as_array().into_iter().flatten();
-    let mut causes = errors.filter_map(|error| error["What"].as_str());
-    match causes.find(|cause| cause.starts_with(texts::PERMISSION_DENIED)) {
-        Some(denial) => Err(CliError(denial.to_owned())),
+    let mut errors = reply.failed_ops().map_err(|_| reply.refusal())?.into_iter();
+    match errors.find(|error| error.code == TxnErrorCode::PermissionDenied) {
+        Some(denial) => Err(CliError(denial.what)),
         None => Ok(false),
     }
 }

@@ -106,9 +106,7 @@ pub(super) fn run(flags: &KvWatch) -> Result<(), CliError> {
             Ok(Opened::Refused(reply)) if reply.status < 500 && reply.status != 429 => {
                 return Err(reply.refusal()).context(STARTING);
             }
-            Ok(Opened::Refused(reply))
-                if !has_started && reply.body.starts_with(wire::texts::NO_LEADER.as_bytes()) =>
-            {
+            Ok(Opened::Refused(reply)) if !has_started && reply.has_found_no_leader() => {
                 return Err(
                     "the cluster has no leader; -stale starts from the state of one server",
                 )

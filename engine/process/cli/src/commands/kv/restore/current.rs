@@ -6,8 +6,9 @@ use std::collections::VecDeque;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
+use wire::RefusalCode;
 
-use super::{is_denial, with_retries};
+use super::with_retries;
 use crate::{
     client::{Client, kv_path, kv_row::Row, pair},
     error::{CliError, Context},
@@ -118,7 +119,7 @@ pub(super) fn get(client: &Client, key: &[u8]) -> Result<Option<Row>, CliError> 
         return Ok(row.filter(|it| it.modify_index > 0));
     };
     let reply = with_retries(|| client.get(&path, &[UNPRINTABLE.into()]))?;
-    if reply.has_no_keys()? || reply.status == 403 && is_denial(&reply.body) {
+    if reply.has_no_keys()? || reply.is_refused_with(RefusalCode::PermissionDenied) {
         return Ok(None);
     }
     Ok(reply.json::<Vec<Row>>()?.pop())

@@ -202,8 +202,3 @@ fn with_retries(request: impl Fn() -> Result<Reply, CliError>) -> Result<Reply, 
         thread::sleep(RETRY_PAUSE);
     }
 }
-
-/// Whether an error says that a valid token lacks a permission.
-fn is_denial(text: &[u8]) -> bool {
-    text.starts_with(wire::texts::PERMISSION_DENIED.as_bytes())
-}

@@ -13,19 +13,17 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use curia_archive::keys::ArchivedKey;
 use curia_runtime::monitor::line::escape_controls;
-use serde::Deserialize;
 use serde_json::json;
-use wire::Placement;
+use wire::{Placement, RefusalCode, TxnErrorCode};
 
 use super::{
     current::{UNPRINTABLE, get, path_of},
-    is_denial,
     placement::find_placement,
     plan::{Write, is_equal},
     report_failure, with_retries,
 };
 use crate::{
-    client::{Client, flags::ClientFlags, pair},
+    client::{Client, Reply, flags::ClientFlags, pair},
     commands::{kv::post::ttl_of_copy, snapshot::progress::Progress},
     error::{CliError, Context},
 };
@@ -123,19 +121,6 @@ impl<I: Iterator<Item = Result<Write, CliError>>> Batches<I> {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Conflict {
-    errors: Vec<FailedOp>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct FailedOp {
-    op_index: usize,
-    what: String,
-}
-
 struct Writer<'w> {
     client: &'w Client,
     progress: &'w Progress,
@@ -154,7 +139,7 @@ impl Writer<'_> {
             let reply = with_retries(|| self.client.put("/v1/txn", &[], body.as_bytes()))?;
             match reply.status {
                 200 => batch.drain(..).for_each(|it| self.succeed(&it)),
-                409 => batch = self.without_failed(batch, &reply.body)?,
+                409 => batch = self.without_failed(batch, &reply)?,
                 // The server has lower limits, or blocks transactions.
                 400 | 403 | 413 if batch.len() > 1 => {
                     self.send(batch.split_off(batch.len() / 2))?
@@ -167,19 +152,21 @@ impl Writer<'_> {
     }
 
     /// Settles the operations that a response with status 409 names, and returns the others.
-    fn without_failed(&self, batch: Vec<Write>, response: &[u8]) -> Result<Vec<Write>, CliError> {
+    fn without_failed(&self, batch: Vec<Write>, reply: &Reply) -> Result<Vec<Write>, CliError> {
         let unexpected = "unexpected response to a transaction";
-        let Conflict { errors } = serde_json::from_slice(response).context(unexpected)?;
-        if !errors.iter().any(|it| it.op_index < batch.len()) {
+        let errors = reply.failed_ops().context(unexpected)?;
+        if !errors.iter().any(|error| (error.op as usize) < batch.len()) {
             return Err(CliError(format!(
                 "{unexpected}: it names no failed operation"
             )));
         }
         let mut rest = Vec::new();
         for (at, write) in batch.into_iter().enumerate() {
-            match errors.iter().find(|it| it.op_index == at) {
+            match errors.iter().find(|error| error.op as usize == at) {
                 None => rest.push(write),
-                Some(op) if is_denial(op.what.as_bytes()) => self.fail(&write, &op.what),
+                Some(op) if op.code == TxnErrorCode::PermissionDenied => {
+                    self.fail(&write, &op.what)
+                }
                 Some(op) => self.settle_conflict(&write, &op.what)?,
             }
         }
@@ -200,7 +187,8 @@ impl Writer<'_> {
             Client::put
         };
         let reply = with_retries(|| send(self.client, path, &query, &write.row.value))?;
-        if matches!(reply.status, 400 | 409 | 413) || reply.status == 403 && is_denial(&reply.body)
+        if matches!(reply.status, 400 | 409 | 413)
+            || reply.is_refused_with(RefusalCode::PermissionDenied)
         {
             self.fail(write, &reply.refusal().0);
         } else if reply.took_effect()? {
