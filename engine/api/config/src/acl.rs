@@ -7,6 +7,12 @@ use std::{fmt, time::Duration};
 
 use curia_state::AclMode;
 
+use crate::{
+    changes::{APPLIED, FORMATION, PROTECTION, Reload},
+    keys::Kind::Flag,
+    setting::{Input, choice, computed, duration, flag, section, settings, text},
+};
+
 /// The file in the data directory with the last replicated ACL mode. Release 0.9 does not write it.
 pub const MODE_FILE: &str = "acl-mode";
 
@@ -56,23 +62,36 @@ pub enum DownPolicy {
     AsyncCache,
 }
 
-/// `acl`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AclOptions {
-    /// `acl.enabled`; also by the old `acl_datacenter`, as in Consul.
-    pub enabled: bool,
-    /// `acl.default_policy`.
-    pub default_policy: DefaultPolicy,
-    /// `acl.down_policy`.
-    pub down_policy: DownPolicy,
-    /// `acl.token_ttl`: how long a looked-up token is remembered.
-    pub token_ttl: Duration,
-    /// `acl.enable_key_list_policy`: listing keys needs `list`.
-    pub enable_key_list_policy: bool,
-    /// `acl.enable_token_persistence`: tokens set by the API are kept in the data directory.
-    pub enable_token_persistence: bool,
-    /// `acl.tokens`.
-    pub tokens: AclTokens,
+const ACL: Reload = PROTECTION.named("acl");
+const TOKENS: Reload = APPLIED.named("acl.tokens");
+
+settings! {
+    /// `acl`.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct AclOptions {
+        /// The old `acl_datacenter` switches ACLs on too, as in Consul.
+        pub enabled: bool => computed(&[("acl.enabled", Flag)]).reload(ACL),
+        /// What is allowed where no rule matches. As in Consul, an empty value denies.
+        pub default_policy: DefaultPolicy
+            => choice("acl.default_policy", &[("allow", DefaultPolicy::Allow), ("deny", DefaultPolicy::Deny)])
+                .or_default().reload(ACL),
+        /// What is done while tokens cannot be looked up.
+        pub down_policy: DownPolicy
+            => choice("acl.down_policy", &[
+                ("allow", DownPolicy::Allow),
+                ("deny", DownPolicy::Deny),
+                ("extend-cache", DownPolicy::ExtendCache),
+                ("async-cache", DownPolicy::AsyncCache),
+            ]).or_default().reload(ACL),
+        /// How long a looked-up token is remembered.
+        pub token_ttl: Duration = Duration::from_secs(30) => duration("acl.token_ttl", Duration::ZERO).reload(ACL),
+        /// Listing keys needs `list`.
+        pub enable_key_list_policy: bool => flag("acl.enable_key_list_policy").reload(ACL),
+        /// Tokens set by the API are kept in the data directory.
+        pub enable_token_persistence: bool => flag("acl.enable_token_persistence").reload(ACL),
+        /// `acl.tokens`.
+        pub tokens: AclTokens => section(),
+    }
 }
 
 impl AclOptions {
@@ -87,35 +106,28 @@ impl AclOptions {
     }
 }
 
-impl Default for AclOptions {
-    fn default() -> Self {
-        Self {
-            enabled: false,
-            default_policy: DefaultPolicy::default(),
-            down_policy: DownPolicy::default(),
-            token_ttl: Duration::from_secs(30),
-            enable_key_list_policy: false,
-            enable_token_persistence: false,
-            tokens: AclTokens::default(),
-        }
+settings! {
+    /// `acl.tokens`; an empty one counts as not given.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct AclTokens {
+        /// Made once, with all rights, when a leader finds none.
+        pub initial_management: Option<Secret> => token("acl.tokens.initial_management").reload(FORMATION.named("acl")),
+        /// For what the agent does itself.
+        pub agent: Option<Secret> => token("acl.tokens.agent").reload(TOKENS),
+        /// For the agent's API while there is no leader.
+        pub agent_recovery: Option<Secret> => token("acl.tokens.agent_recovery").reload(TOKENS),
+        /// Of requests that bring none.
+        pub default: Option<Secret> => token("acl.tokens.default").reload(TOKENS),
+        /// For DNS lookups, in place of `default`.
+        pub dns: Option<Secret> => token("acl.tokens.dns").reload(TOKENS),
+        /// For replication from the primary datacenter.
+        pub replication: Option<Secret> => token("acl.tokens.replication").reload(TOKENS),
+        /// For services of configuration files.
+        pub config_file_service_registration: Option<Secret>
+            => token("acl.tokens.config_file_service_registration").reload(TOKENS),
     }
 }
 
-/// `acl.tokens`; an empty one counts as not given.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AclTokens {
-    /// `initial_management` (old: `master`): made with all rights when the cluster has no such.
-    pub initial_management: Option<Secret>,
-    /// `agent`: for what the agent does itself.
-    pub agent: Option<Secret>,
-    /// `agent_recovery` (old: `agent_master`): for the agent's API while there is no leader.
-    pub agent_recovery: Option<Secret>,
-    /// `default`: of requests that bring none.
-    pub default: Option<Secret>,
-    /// `dns`: for DNS lookups, in place of `default`.
-    pub dns: Option<Secret>,
-    /// `replication`.
-    pub replication: Option<Secret>,
-    /// `config_file_service_registration`: for services of configuration files.
-    pub config_file_service_registration: Option<Secret>,
+fn token(key: &'static str) -> Input<Option<Secret>> {
+    text(key).or_default().map(|text| Some(Secret::new(text)))
 }

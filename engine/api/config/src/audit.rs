@@ -2,7 +2,16 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use crate::{log_file::Mode, options::LogFileOptions};
+use crate::{keys::Kind, log_file::Mode, options::LogFileOptions};
+
+/// The keys of [`AuditOptions`].
+pub(crate) const KEYS: &[(&str, Kind)] = &[
+    ("audit.enabled", Kind::Flag),
+    ("audit.writes_only", Kind::Flag),
+    ("audit.omit_renewals", Kind::Flag),
+    ("audit.omit_starts", Kind::Flag),
+    ("audit.sink", Kind::AuditSinks),
+];
 
 /// `audit`, if it is enabled.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,13 @@
 
 use std::time::Duration;
 
-use crate::SESSION_TTL_MIN;
+use wire::limits::{TXN_OPS_MAX, VALUE_BYTES_MAX, WAIT_MS_DEFAULT, WAIT_MS_MAX};
+
+use crate::{
+    changes::{APPLIED, RESTART, Reload},
+    keys::Kind::{self, Number},
+    setting::{choice, computed, duration, integer, no_key, number, rate, section, settings},
+};
 
 /// Connections of one executor; further ones are answered `503` and closed.
 pub const CONNECTIONS_MAX: usize = 32_768;
@@ -48,85 +54,81 @@ pub const LINGER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// this for large values and stays so for the life of the connection, which is why it is not more.
 pub const BUFFER_BYTES_MAX: usize = 20 * 1024;
 
-/// Bounds of one executor's HTTP service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HttpLimits {
-    /// Open connections.
-    pub connections_max: usize,
-    /// Open connections of one client address on the whole server (Consul
-    /// `limits.http_max_conns_per_client`); `usize::MAX` for as many as there may be.
-    pub client_connections_max: usize,
-    /// Requests in a second to the whole server (Consul `limits.request_limits`).
-    pub requests: RequestLimits,
-    /// Requests in flight, from the end of their header to the end of their answer.
-    pub requests_max: usize,
-    /// Blocking queries, likewise; they are not among the requests in flight.
-    pub waiters_max: usize,
-    /// Watches.
-    pub watchers_max: usize,
-    /// Archives that are made or restored, which are among none of these.
-    pub archives_max: usize,
-    /// Longest archive that is restored, packed and unpacked, bytes (`limits.snapshot_max_size`).
-    pub archive_bytes_max: usize,
-    /// Most memory that a restore may take, bytes; less where the machine has less.
-    pub restore_memory_bytes_max: usize,
-    /// Bytes of request bodies in flight.
-    pub body_bytes_in_flight_max: usize,
-    /// How long a blocking query waits that does not say, ms: from 1 to `limits::WAIT_MS_MAX` (Consul
-    /// `default_query_time`).
-    pub wait_ms_default: u32,
-    /// Longest wait of a blocking query that says, ms; what is longer is taken for this. From 1 to
-    /// `limits::WAIT_MS_MAX` (Consul `max_query_time`).
-    pub wait_ms_max: u32,
-    /// Shortest TTL of a session (Consul `session_ttl_min`).
-    pub session_ttl_min: Duration,
-    /// Longest value of a key, bytes (Consul `limits.kv_max_value_size`).
-    pub value_bytes_max: usize,
-    /// Longest body of a transaction, bytes (Consul `limits.txn_max_req_len`).
-    pub txn_bytes_max: usize,
-    /// Most operations in a transaction (`limits.txn_max_ops`).
-    pub txn_ops_max: usize,
-    /// From the first byte of a request to the end of its header.
-    pub header_timeout: Duration,
-    /// From the end of the header to the end of the body.
-    pub body_timeout: Duration,
-    /// Without a byte of an answer being taken by the client.
-    pub write_timeout: Duration,
-    /// Between two requests.
-    pub idle_timeout: Duration,
-    /// Without a change, until a watch is told so; at most `limits::WAIT_MS_MAX`.
-    pub watch_progress: Duration,
-    /// For a refused client to stop sending.
-    pub linger_timeout: Duration,
+/// The least allowed `session_ttl_min`: the lease clock moves up to 20 ms at once, and a TTL must be
+/// several times that (`curia_shard::leader_tasks`).
+const SESSION_TTL_MIN_LEAST: Duration = Duration::from_millis(100);
+/// Longest TTL of a session, Consul's.
+const SESSION_TTL_MAX: Duration = Duration::from_secs(86_400);
+
+const LIMITS: Reload = APPLIED.named("limits");
+const TIMEOUTS: Reload = RESTART.named("http_config.*_timeout");
+
+settings! {
+    /// Bounds of one executor's HTTP service.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct HttpLimits {
+        /// Open connections.
+        pub connections_max: usize = CONNECTIONS_MAX => no_key().reload(LIMITS),
+        /// Open connections of one client address on the whole server. As in Consul, a number below 1 is no limit.
+        pub client_connections_max: usize = usize::MAX
+            => integer("limits.http_max_conns_per_client").or_default()
+                .map(|most| usize::try_from(most).unwrap_or(usize::MAX)).reload(LIMITS),
+        /// Requests in a second to the whole server.
+        pub requests: RequestLimits => section(),
+        /// Requests in flight, from the end of their header to the end of their answer.
+        pub requests_max: usize = REQUESTS_MAX => no_key().reload(LIMITS),
+        /// Blocking queries, likewise; they are not among the requests in flight.
+        pub waiters_max: usize = WAITERS_MAX => no_key().reload(LIMITS),
+        /// Watches.
+        pub watchers_max: usize = WATCHERS_MAX => no_key().reload(LIMITS),
+        /// Archives that are made or restored, which are among none of these.
+        pub archives_max: usize = ARCHIVES_MAX => no_key().reload(LIMITS),
+        /// Longest archive that is restored, packed and unpacked, bytes.
+        pub archive_bytes_max: usize = ARCHIVE_BYTES_MAX
+            => number("limits.snapshot_max_size", 1..=i64::MAX).reload(LIMITS),
+        /// Most memory that a restore may take, bytes; less where the machine has less.
+        pub restore_memory_bytes_max: usize = usize::MAX => no_key().reload(LIMITS),
+        /// Bytes of request bodies in flight.
+        pub body_bytes_in_flight_max: usize = BODY_BYTES_IN_FLIGHT_MAX => no_key().reload(LIMITS),
+        /// Longest value of a key, bytes.
+        pub value_bytes_max: usize = VALUE_BYTES_MAX
+            => computed(&[("limits.kv_max_value_size", Number)]).reload(LIMITS),
+        /// Longest body of a transaction, bytes.
+        pub txn_bytes_max: usize = TXN_BODY_BYTES_MAX => computed(&[("limits.txn_max_req_len", Number)]).reload(LIMITS),
+        /// Most operations in a transaction.
+        pub txn_ops_max: usize = TXN_OPS_DEFAULT => number("limits.txn_max_ops", 1..=TXN_OPS_MAX as i64).reload(LIMITS),
+        /// Shortest TTL of a session. The default is Consul's.
+        pub session_ttl_min: Duration = Duration::from_secs(10)
+            => duration("session_ttl_min", SESSION_TTL_MIN_LEAST).or_default().and_then(session_ttl).reload(APPLIED),
+        /// How long a blocking query waits that does not say, ms: from 1 to [`WAIT_MS_MAX`].
+        pub wait_ms_default: u32 = WAIT_MS_DEFAULT
+            => computed(&[("default_query_time", Kind::Duration)]).reload(APPLIED),
+        /// Longest wait of a blocking query that says, ms; what is longer is taken for this. From 1 to [`WAIT_MS_MAX`].
+        pub wait_ms_max: u32 = WAIT_MS_MAX => computed(&[("max_query_time", Kind::Duration)]).reload(APPLIED),
+        /// From the first byte of a request to the end of its header.
+        pub header_timeout: Duration = Duration::from_secs(10)
+            => duration("http_config.read_header_timeout", Duration::ZERO).or_default().reload(TIMEOUTS),
+        /// From the end of the header to the end of the body.
+        pub body_timeout: Duration = Duration::from_secs(30)
+            => duration("http_config.read_timeout", Duration::ZERO).or_default().reload(TIMEOUTS),
+        /// Without a byte of an answer being taken by the client.
+        pub write_timeout: Duration = Duration::from_secs(30)
+            => duration("http_config.write_timeout", Duration::ZERO).or_default().reload(TIMEOUTS),
+        /// Between two requests.
+        pub idle_timeout: Duration = Duration::from_secs(300)
+            => duration("http_config.idle_timeout", Duration::ZERO).or_default().reload(TIMEOUTS),
+        /// Without a change, until a watch is told so; at most `limits::WAIT_MS_MAX`.
+        pub watch_progress: Duration = Duration::from_secs(10) => no_key().reload(LIMITS),
+        /// For a refused client to stop sending.
+        pub linger_timeout: Duration = Duration::from_secs(2) => no_key().reload(LIMITS),
+    }
 }
 
-impl Default for HttpLimits {
-    fn default() -> Self {
-        Self {
-            connections_max: CONNECTIONS_MAX,
-            client_connections_max: usize::MAX,
-            requests: RequestLimits::default(),
-            requests_max: REQUESTS_MAX,
-            waiters_max: WAITERS_MAX,
-            watchers_max: WATCHERS_MAX,
-            archives_max: ARCHIVES_MAX,
-            archive_bytes_max: ARCHIVE_BYTES_MAX,
-            restore_memory_bytes_max: usize::MAX,
-            body_bytes_in_flight_max: BODY_BYTES_IN_FLIGHT_MAX,
-            wait_ms_default: wire::limits::WAIT_MS_DEFAULT,
-            wait_ms_max: wire::limits::WAIT_MS_MAX,
-            session_ttl_min: SESSION_TTL_MIN,
-            value_bytes_max: wire::limits::VALUE_BYTES_MAX,
-            txn_bytes_max: TXN_BODY_BYTES_MAX,
-            txn_ops_max: TXN_OPS_DEFAULT,
-            header_timeout: Duration::from_secs(10),
-            body_timeout: Duration::from_secs(30),
-            write_timeout: Duration::from_secs(30),
-            idle_timeout: Duration::from_secs(300),
-            watch_progress: Duration::from_secs(10),
-            linger_timeout: Duration::from_secs(2),
-        }
+fn session_ttl(ttl: Duration) -> Result<Duration, String> {
+    if ttl > SESSION_TTL_MAX {
+        return Err("exceeds the maximum session TTL: choose at most 24h".to_owned());
     }
+    Ok(ttl)
 }
 
 impl HttpLimits {
@@ -159,13 +161,20 @@ pub enum RateMode {
     Enforcing,
 }
 
-/// `limits.request_limits`, for all clients of the server together.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RequestLimits {
-    /// `mode`.
-    pub mode: RateMode,
-    /// `read_rate`: reads in a second; `None` for as many as there may be.
-    pub read_rate: Option<u32>,
-    /// `write_rate`, likewise.
-    pub write_rate: Option<u32>,
+settings! {
+    /// `limits.request_limits`, for all clients of the server together.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct RequestLimits {
+        /// What becomes of a request beyond a rate.
+        pub mode: RateMode
+            => choice("limits.request_limits.mode", &[
+                ("disabled", RateMode::Disabled),
+                ("permissive", RateMode::Permissive),
+                ("enforcing", RateMode::Enforcing),
+            ]).or_default().reload(LIMITS),
+        /// Reads in a second; `None` for as many as there may be.
+        pub read_rate: Option<u32> => rate("limits.request_limits.read_rate").reload(LIMITS),
+        /// Writes, likewise.
+        pub write_rate: Option<u32> => rate("limits.request_limits.write_rate").reload(LIMITS),
+    }
 }

@@ -4,37 +4,63 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use http::{HeaderName, HeaderValue, Method};
 
-use crate::http_limits::HEADER_BYTES_MAX;
+use crate::{
+    changes::{APPLIED, Reload},
+    http_limits::HEADER_BYTES_MAX,
+    keys::Kind::{Flag, Number, TextMap, Texts},
+    setting::{computed, duration, flag, no_key, settings, text},
+};
 
-/// `http_config`, `ui_config`, `discovery_max_stale` and `disable_coordinates`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HttpRules {
-    /// `response_headers`.
-    pub response_headers: Vec<(HeaderName, HeaderValue)>,
-    /// `block_endpoints`: prefixes of paths that are answered `403`.
-    pub block_endpoints: Vec<String>,
-    /// `allow_write_http_from`: who may do more than read; empty for everyone.
-    pub allow_write_http_from: Vec<Network>,
-    /// `allowed_hosts`, in lower case and without a final dot.
-    pub allowed_hosts: BTreeSet<String>,
-    /// The names of this machine, likewise.
-    pub own_names: BTreeSet<String>,
-    /// The domains of the agent's DNS, likewise.
-    pub own_domains: Vec<String>,
-    /// The ports of HTTP and HTTPS that are bound to every address, and so are no loopback listeners.
-    pub wildcard_ports: Vec<u16>,
-    /// `ui_config.enabled`: whether `/ui/` serves the dashboard.
-    pub ui: bool,
-    /// `ui_config.content_path` without its outer slashes, if it is not `/ui/`.
-    pub ui_path: Option<String>,
-    /// The limit that `max_header_bytes` sets for the request line and headers, bytes.
-    pub header_bytes_max: Option<usize>,
-    /// `use_cache = false`: `?cached` has no effect.
-    pub ignores_cached: bool,
-    /// `disable_coordinates`: `/v1/coordinate/` answers `401`.
-    pub refuses_coordinates: bool,
-    /// `discovery_max_stale`: the `?max_stale` of catalog and health reads that choose no mode; not 0.
-    pub discovery_max_stale: Option<Duration>,
+const UI: Reload = APPLIED.named("ui_config");
+const HTTP: Reload = APPLIED.named("http_config");
+
+settings! {
+    /// `http_config`, `ui_config`, `discovery_max_stale` and `disable_coordinates`.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct HttpRules {
+        /// Whether the dashboard is served.
+        pub ui: bool => computed(&[("ui_config.enabled", Flag)]).reload(UI),
+        /// Its path without the outer slashes, if it is not `/ui/`.
+        pub ui_path: Option<String> => text("ui_config.content_path").or_default().and_then(ui_path).reload(UI),
+        /// `/v1/coordinate/` answers `401`.
+        pub refuses_coordinates: bool => flag("disable_coordinates").reload(APPLIED),
+        /// The `?max_stale` of catalog and health reads that choose no mode; not 0.
+        pub discovery_max_stale: Option<Duration>
+            => duration("discovery_max_stale", Duration::ZERO).or_default().map(Some).reload(APPLIED),
+        /// Headers of each response.
+        pub response_headers: Vec<(HeaderName, HeaderValue)>
+            => computed(&[("http_config.response_headers", TextMap)]).reload(HTTP),
+        /// Prefixes of paths that are answered `403`.
+        pub block_endpoints: Vec<String> => computed(&[("http_config.block_endpoints", Texts)]).reload(HTTP),
+        /// Who may do more than read; empty for everyone.
+        pub allow_write_http_from: Vec<Network>
+            => computed(&[("http_config.allow_write_http_from", Texts)]).reload(HTTP),
+        /// Further names that `Host` may have, in lower case and without a final dot.
+        pub allowed_hosts: BTreeSet<String> => computed(&[("http_config.allowed_hosts", Texts)]).reload(HTTP),
+        /// The names of this machine, likewise.
+        pub own_names: BTreeSet<String> => no_key().reload(HTTP),
+        /// The domains of the agent's DNS, likewise.
+        pub own_domains: Vec<String> => no_key().reload(HTTP),
+        /// The ports of HTTP and HTTPS that are bound to every address, and so are no loopback listeners. The listeners
+        /// change only with a restart.
+        pub wildcard_ports: Vec<u16> => no_key().never_reload(),
+        /// The limit for the request line and headers, bytes, if one is given.
+        pub header_bytes_max: Option<usize> => computed(&[("http_config.max_header_bytes", Number)]).reload(HTTP),
+        /// `?cached` has no effect.
+        pub ignores_cached: bool => flag("http_config.use_cache").map(|uses_cache| !uses_cache).reload(HTTP),
+    }
+}
+
+fn ui_path(given: String) -> Result<Option<String>, String> {
+    let path = given.trim_matches('/');
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_segment = |segment: &str| !segment.is_empty() && segment.bytes().all(is_allowed);
+    if path.split('/').all(is_segment) && path.split('/').next() != Some("v1") {
+        return Ok((path != "ui").then(|| path.to_owned()));
+    }
+    Err(format!(
+        "{given:?} must be a path outside /v1/ of letters, digits, '-' and '_', such as /consul/"
+    ))
 }
 
 impl HttpRules {

@@ -1,8 +1,8 @@
 //! The validated configuration of a server.
 //!
 //! It combines the command line and the configuration files, checked and complete: code that holds an
-//! [`AgentConfig`] need not validate anything again. This crate is below `curia-cli` because the server
-//! runs on it; only `curia-cli` builds a configuration.
+//! [`AgentConfig`] need not validate anything again. Each field is [declared once](setting), with its key, default and
+//! reload rule. The loader is in `curia-cli`, because it needs crates above this one and the flags of `curia watch`.
 //!
 //! Internal to curia: this API may change in any release.
 
@@ -14,9 +14,11 @@ pub mod http_limits;
 pub mod http_rules;
 pub mod join_program;
 pub mod journal;
+pub mod keys;
 pub mod log_file;
 pub mod options;
 pub mod security;
+pub mod setting;
 pub mod standby;
 pub mod wan;
 pub mod watched;
@@ -31,13 +33,16 @@ use std::{
 
 use acl::AclOptions;
 pub use changes::Changes;
+use changes::{APPLIED, FORMATION, PROTECTION, RESTART, Reload};
 use curia_definitions::registration::{CheckDefinition, ServiceDefinition};
-use curia_state::records::ConfigEntry;
+use curia_state::{HISTORY_BYTES_DEFAULT, records::ConfigEntry};
 use http_limits::HttpLimits;
 use http_rules::HttpRules;
+use keys::Kind::{self, Flag, Number, Text, TextMap, Texts};
 pub use options::{AutopilotOptions, Leave, MembershipOptions};
 use options::{LogFileOptions, OutputOptions, TelemetryOptions, WatchDefinition};
-use wire::NodeId;
+use setting::{choice, computed, duration, flag, integer, no_key, number, section, settings, text};
+use wire::{NodeId, Uuid, limits::SHARDS_MAX};
 
 /// How a server without data comes to be part of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,33 +75,46 @@ pub enum LogCompletion {
     Poll,
 }
 
-/// Options of the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogOptions {
-    /// `log.completion`.
-    pub completion: LogCompletion,
-    /// `log.require_direct`: refuse to start without direct I/O and `RWF_DSYNC` instead of falling
-    /// back with a warning.
-    pub require_direct: bool,
-    /// `log.segment_mb`, in bytes: 2 to 256 MiB, a multiple of 1 MiB.
-    pub segment_bytes: u64,
-    /// The scrub, and the rate of snapshot transfers.
-    pub maintenance: options::MaintenanceOptions,
+const LOG: Reload = RESTART.named("log");
+
+settings! {
+    /// Options of the log.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct LogOptions {
+        /// How an executor learns that a durable write has completed.
+        pub completion: LogCompletion
+            => choice("log.completion", &[("eventfd", LogCompletion::Eventfd), ("poll", LogCompletion::Poll)])
+                .reload(LOG),
+        /// Refuse to start without direct I/O and `RWF_DSYNC` instead of falling back with a warning.
+        pub require_direct: bool => flag("log.require_direct").reload(LOG),
+        /// The size of a segment. `-dev` has a smaller default.
+        pub segment_bytes: u64 = 32 << 20
+            => number("log.segment_mb", SEGMENT_MB_MIN..=SEGMENT_MB_MAX).map(|mb: u64| mb << 20).reload(LOG),
+        /// The scrub, and the rate of snapshot transfers.
+        pub maintenance: options::MaintenanceOptions => section(),
+    }
 }
 
-/// Options of consensus and compaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RaftOptions {
-    /// `performance.raft_multiplier`, 1 to 10: scales heartbeat and election timeout.
-    pub multiplier: u8,
-    /// `raft_snapshot_threshold`: entries since the last snapshot that call for the next one; from 1. A
-    /// log that grows fast is also bounded in bytes (`curia_shard::SnapshotConfig`).
-    pub snapshot_threshold: u64,
-    /// `raft_snapshot_interval`: how often that is looked at; from 10 ms.
-    pub snapshot_interval: Duration,
-    /// `raft_trailing_logs`: entries kept behind a snapshot for followers that are a little behind,
-    /// in memory and within the entry cache's bound; 0 for none.
-    pub trailing_logs: u64,
+const COMPACTION: Reload =
+    APPLIED.named("raft_snapshot_threshold, raft_snapshot_interval, raft_trailing_logs");
+
+settings! {
+    /// Options of consensus and compaction.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct RaftOptions {
+        /// 1 to 10: scales heartbeat and election timeout. 1 is Consul's 1, which it recommends for production.
+        pub multiplier: u8 = 1 => integer("performance.raft_multiplier").and_then(multiplier).reload(RESTART),
+        /// Entries since the last snapshot that call for the next one; from 1. A log that grows fast is also bounded in
+        /// bytes (`curia_shard::SnapshotConfig`).
+        pub snapshot_threshold: u64 = 16_384
+            => number("raft_snapshot_threshold", 0..=i64::MAX).or_default().reload(COMPACTION),
+        /// How often that is looked at.
+        pub snapshot_interval: Duration = Duration::from_secs(30)
+            => duration("raft_snapshot_interval", Duration::from_millis(10)).or_default().reload(COMPACTION),
+        /// Entries kept behind a snapshot for followers that are a little behind, in memory and within the entry cache's
+        /// bound; 0 for none.
+        pub trailing_logs: u64 = 10_240 => number("raft_trailing_logs", 0..=i64::MAX).reload(COMPACTION),
+    }
 }
 
 /// Where HTTP is served.
@@ -129,141 +147,197 @@ pub struct UnixSocketOptions {
     pub mode: Option<u32>,
 }
 
-/// A checked and complete configuration of `curia agent`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AgentConfig {
-    /// `-dev`: one server for trying things out; also indents HTTP answers.
-    pub dev: bool,
-    /// `server = false`: this is a client agent.
-    ///
-    /// A client agent starts as a server does: `run_agent` opens its ports, and `Executor::run_first` starts
-    /// its listeners, agent and `HttpService` on a single executor. It has no server port, and keeps a link to a
-    /// server instead of opening shards. Its `Gateway` serves only the agent's own needs. Other requests go over
-    /// the link with their token (`Upstream`, `curia_link::exchange`).
-    pub is_client: bool,
-    /// `standby`: the client agent passes requests to Consul until the fleet has moved.
-    pub standby: Option<standby::StandbyOptions>,
-    /// How the agent joins and leaves its cluster.
-    pub membership: MembershipOptions,
-    /// How a server finds the servers of other datacenters.
-    pub wan: wan::WanOptions,
-    /// `-bootstrap`, `-bootstrap-expect`.
-    pub bootstrap: BootstrapMode,
-    /// `-retry-join`: `host:port` of servers to find the cluster by, in the order given, each once.
-    /// The host may be a name and is not resolved here.
-    pub retry_join: Vec<String>,
-    /// The entries of `-retry-join` that name a program.
-    pub join_programs: Vec<join_program::JoinProgram>,
-    /// `retry_interval`: between two complaints of one of them that cannot be resolved or does not
-    /// answer. They are tried more often than that.
-    pub retry_interval: Duration,
-    /// `-node`: not empty, printable.
-    pub node_name: String,
-    /// `-node-id`: replaces the one that is made at the first start. Never nil.
-    pub node_id: Option<NodeId>,
-    /// `node_meta`: valid [metadata](curia_state::metadata). Also holds `locality`, under the keys
-    /// `curia:region` and `curia:zone`.
-    pub node_meta: BTreeMap<String, String>,
-    /// `-datacenter`: lower-case letters, digits, `-` and `_`.
-    pub datacenter: String,
-    /// `primary_datacenter`; the datacenter itself where it was not given.
-    pub primary_datacenter: String,
-    /// `-bind`, `-server-port`: where to listen for servers and native clients. Outgoing
-    /// connections leave from its IP unless that is unspecified (0.0.0.0). Port 0 with
-    /// `-server-port=-1`: nowhere, which only a server on its own can bear.
-    pub server_bind: SocketAddr,
-    /// `ports.serf_lan`, unless it is the server port or there is none: nobody gossips here, but
-    /// Consul's configurations join a server by this port, so that the server port answers there, too.
-    pub gossip_port: Option<u16>,
-    /// `-advertise`: where other servers reach this one; never unspecified.
-    pub server_advertise: SocketAddr,
-    /// Whether that address comes from this machine's interfaces, a template or `-bind`. One that is given as such may be
-    /// behind NAT.
-    pub is_advertise_derived: bool,
-    /// `advertise_addr_wan`: the address that the catalog shows for other networks; `None` where it is the
-    /// same.
-    pub wan_advertise: Option<IpAddr>,
-    /// `tagged_addresses`: further ones that it shows, by their names.
-    pub tagged_addresses: BTreeMap<String, String>,
-    /// `advertise_addr_ipv6` and the like, by the tagged address that each sets, such as `lan_ipv6`.
-    pub advertised_by_version: BTreeMap<&'static str, IpAddr>,
-    /// `-client`, `-http-port`, `addresses.http`: where to listen for HTTP, each once; empty with
-    /// `-http-port=-1` unless there is a socket of the file system.
-    pub http_addresses: Vec<HttpAddress>,
-    /// `unix_sockets`.
-    pub unix_sockets: UnixSocketOptions,
-    /// `-data-dir`.
-    pub data_dir: DataDir,
-    /// `-data-dir` with `-dev`: where the temporary directory is made if the system's is not writable.
-    pub dev_data_dir: Option<PathBuf>,
-    /// `-executors`: 1 to [`EXECUTORS_MAX`]; without the flag one per processor.
-    pub executors: u16,
-    /// Whether `-executors` was given: then executors are never pinned, and take connections in turn.
-    pub executors_chosen: bool,
-    /// `-crossing-batch-max`: most calls, or answers, in one message between two executors.
-    pub crossing_batch_max: usize,
-    /// `-shards`: 1 to `limits::SHARDS_MAX`, counts only when a cluster is formed. `None`: not
-    /// given, so 1 for a new cluster, and whatever an existing one has.
-    pub shards: Option<u16>,
-    /// `-shard-depth`, which also counts only when a cluster is formed.
-    pub shard_depths: wire::Depths,
-    /// `io_backend`, or else `CURIA_IO_BACKEND`.
-    pub io_backend: options::IoBackend,
-    /// `limits.memory_mb`, in bytes; 0 for no limit, and `None` to detect it.
-    pub memory_bytes: Option<u64>,
-    /// `log.*`.
-    pub log: LogOptions,
-    /// `raft_*`, `performance.raft_multiplier`.
-    pub raft: RaftOptions,
-    /// `performance.rpc_hold_timeout`: how long a request waits for a leader.
-    pub rpc_hold_timeout: Duration,
-    /// `limits.watch_history_bytes`: changes that each shard remembers for watches, from
-    /// [`WATCH_HISTORY_BYTES_MIN`]; 0 switches watches off.
-    pub watch_history_bytes: usize,
-    /// Bounds of each executor's HTTP service; `limits.*` among them.
-    pub http: HttpLimits,
-    /// `http_config`: what HTTP requests are let in, and what each answer carries.
-    pub http_rules: HttpRules,
-    /// The DNS interface.
-    pub dns: dns::DnsOptions,
-    /// Whether `ports.dns` or `addresses.dns` was given: then `curia status` reports a port that cannot be opened.
-    pub dns_chosen: bool,
-    /// `services`, `service`: to be registered at the start; ids differ.
-    pub services: Vec<ServiceDefinition>,
-    /// `checks`, `check`: to be registered at the start; ids differ.
-    pub checks: Vec<CheckDefinition>,
-    /// `check_update_interval`, `check_output_max_size`, `discard_check_output`, `enable_*script_checks`.
-    pub outputs: OutputOptions,
-    /// `watches`: what is run at changes, for as long as the server lives.
-    pub watches: Vec<WatchDefinition>,
-    /// `config_entries.bootstrap`: made by the leader where they are missing.
-    pub config_entries: Vec<ConfigEntry>,
-    /// `acl`.
-    pub acl: AclOptions,
-    /// TLS and the cluster key.
-    pub security: security::SecurityOptions,
-    /// `audit`; `None` unless it is enabled.
-    pub audit: Option<audit::AuditOptions>,
-    /// `autopilot`.
-    pub autopilot: AutopilotOptions,
-    /// `telemetry`.
-    pub telemetry: TelemetryOptions,
-    /// `-pid-file`.
-    pub pid_file: Option<PathBuf>,
-    /// `-log-level`.
-    pub log_level: log::LevelFilter,
-    /// `log_json`: a line of the log is an object, as Consul's.
-    pub log_json: bool,
-    /// `enable_syslog`.
-    pub syslog: Option<options::SyslogOptions>,
-    /// With `auto_reload_config`: the files and directories of the configuration and of TLS (see [`watched`]).
-    pub watched_paths: Vec<PathBuf>,
-    /// `log_file`.
-    pub log_file: Option<LogFileOptions>,
-    /// Warnings about accepted values, to be logged once logging has started.
-    pub warnings: Vec<String>,
-    /// The names of the settings that the agent does not apply, unless that is harmless. `warnings` has the causes.
-    pub ignored_settings: Vec<String>,
+settings! {
+    /// A checked and complete configuration of `curia agent`.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct AgentConfig {
+        /// `-dev`: one server for trying things out; also indents HTTP answers.
+        pub dev: bool => no_key().reload(RESTART.named("-dev")),
+        /// How a server without data comes to be part of a cluster.
+        pub bootstrap: BootstrapMode
+            => computed(&[("bootstrap", Flag), ("bootstrap_expect", Number)])
+                .reload(FORMATION.named("bootstrap, bootstrap_expect")),
+        /// `host:port` of servers to find the cluster by, in the order given, each once. The host may be a name and is not
+        /// resolved here.
+        pub retry_join: Vec<String> => computed(&[("retry_join", Texts)]).reload(FORMATION),
+        /// The entries of `retry_join` that name a program.
+        pub join_programs: Vec<join_program::JoinProgram> => no_key().reload(FORMATION.named("retry_join")),
+        /// Between two complaints of an entry that cannot be resolved or does not answer. They are tried more often.
+        pub retry_interval: Duration = Duration::from_secs(30)
+            => duration("retry_interval", Duration::from_millis(1)).reload(RESTART),
+        /// Not empty, printable.
+        pub node_name: String => computed(&[("node_name", Text)]).reload(RESTART),
+        /// Replaces the one that is made at the first start. Never nil.
+        pub node_id: Option<NodeId> => text("node_id").or_default().and_then(node_id).map(Some).reload(RESTART),
+        /// Lower-case letters, digits, `-` and `_`.
+        pub datacenter: String = DATACENTER_DEFAULT.to_owned() => computed(&[("datacenter", Text)]).reload(RESTART),
+        /// The datacenter itself where it was not given.
+        pub primary_datacenter: String = DATACENTER_DEFAULT.to_owned()
+            => computed(&[("primary_datacenter", Text), ("acl_datacenter", Text)]).reload(RESTART),
+        /// Where to listen for servers and native clients. Outgoing connections leave from its IP unless that is
+        /// unspecified (0.0.0.0). Port 0 with `ports.server = -1`: nowhere, which only a server on its own can bear.
+        pub server_bind: SocketAddr = (Ipv4Addr::UNSPECIFIED, SERVER_PORT).into()
+            => computed(&[("bind_addr", Text), ("ports.server", Number)])
+                .reload(PROTECTION.named("bind_addr, ports.server")),
+        /// `None` if it is the server port or there is none. Nobody gossips here, but Consul's configurations join a server
+        /// by this port, so the server port answers there, too.
+        pub gossip_port: Option<u16> => computed(&[("ports.serf_lan", Number)]).reload(PROTECTION),
+        /// Where other servers reach this one; never unspecified.
+        pub server_advertise: SocketAddr = (Ipv4Addr::LOCALHOST, SERVER_PORT).into()
+            => computed(&[("advertise_addr", Text)]).reload(RESTART),
+        /// Whether that address comes from this machine's interfaces, a template or `-bind`. One that is given as such may
+        /// be behind NAT.
+        pub is_advertise_derived: bool => no_key().never_reload(),
+        /// The address that the catalog shows for other networks; `None` where it is the same.
+        pub wan_advertise: Option<IpAddr> => computed(&[("advertise_addr_wan", Text)]).reload(RESTART),
+        /// Its addresses of one IP version, by their tags, such as `lan_ipv6`.
+        pub advertised_by_version: BTreeMap<&'static str, IpAddr>
+            => computed(&[
+                ("advertise_addr_ipv4", Text),
+                ("advertise_addr_ipv6", Text),
+                ("advertise_addr_wan_ipv4", Text),
+                ("advertise_addr_wan_ipv6", Text),
+            ]).reload(RESTART.named(
+                "advertise_addr_ipv4, advertise_addr_ipv6, advertise_addr_wan_ipv4, advertise_addr_wan_ipv6",
+            )),
+        /// Further ones that it shows, by their names.
+        pub tagged_addresses: BTreeMap<String, String> => computed(&[("tagged_addresses", TextMap)]).reload(RESTART),
+        /// Where to listen for HTTP, each once; empty with `ports.http = -1` unless there is a socket of the file system.
+        pub http_addresses: Vec<HttpAddress>
+            => computed(&[("client_addr", Text), ("addresses.http", Text), ("ports.http", Number)])
+                .reload(PROTECTION.named("client_addr, addresses.http, ports.http")),
+        /// The owner and the permissions of such a socket.
+        pub unix_sockets: UnixSocketOptions
+            => computed(&[
+                ("unix_sockets.user", Text),
+                ("unix_sockets.group", Text),
+                ("unix_sockets.mode", Text),
+            ]).reload(PROTECTION.named("unix_sockets")),
+        /// Where the agent keeps its data.
+        pub data_dir: DataDir = DataDir::Temporary => computed(&[("data_dir", Text)]).reload(RESTART),
+        /// `-data-dir` with `-dev`: where the temporary directory is made if the system's is not writable.
+        pub dev_data_dir: Option<PathBuf> => no_key().never_reload(),
+        /// 1 to [`EXECUTORS_MAX`]; without the key one per processor.
+        pub executors: u16 = 1 => computed(&[("executors", Number)]).reload(RESTART),
+        /// Whether `-executors` was given: then executors are never pinned, and take connections in turn.
+        pub executors_chosen: bool => no_key().never_reload(),
+        /// Most calls, or answers, in one message between two executors.
+        pub crossing_batch_max: usize = 64
+            => number("crossing_batch_max", 1..=CROSSING_BATCH_MAX as i64).reload(RESTART),
+        /// Counts only when a cluster is formed. `None`: not given, so 1 for a new cluster, and whatever an existing one has.
+        pub shards: Option<u16> => number("shards", 1..=SHARDS_MAX as i64).map(Some).reload(FORMATION),
+        /// The prefixes below which several segments decide the shard. They count only when a cluster is formed.
+        pub shard_depths: wire::Depths = wire::Depths::NONE => computed(&[("shard_depth", Texts)]).reload(FORMATION),
+        /// The memory limit; 0 for none, and `None` to detect it.
+        pub memory_bytes: Option<u64>
+            => number("limits.memory_mb", 0..=MEMORY_MB_MAX).map(|mb: u64| Some(mb << 20)).reload(RESTART),
+        /// Without the key, `CURIA_IO_BACKEND` decides.
+        pub io_backend: options::IoBackend => computed(&[("io_backend", Text)]).reload(RESTART),
+        /// `log.*`.
+        pub log: LogOptions => section(),
+        /// The files and directories of the configuration and of TLS, if they are [`watched`].
+        pub watched_paths: Vec<PathBuf>
+            => computed(&[("auto_reload_config", Flag)]).reload_with(|old: &mut Vec<PathBuf>, new, changes| {
+                if old.is_empty() != new.is_empty() {
+                    changes.record(APPLIED.named("auto_reload_config"));
+                }
+                old.clone_from(new);
+            }),
+        /// `raft_*`, `performance.raft_multiplier`.
+        pub raft: RaftOptions => section(),
+        /// How long a request waits for a leader.
+        pub rpc_hold_timeout: Duration = Duration::from_secs(7)
+            => duration("performance.rpc_hold_timeout", Duration::from_millis(1)).reload(RESTART),
+        /// Changes that each shard remembers for watches, from [`WATCH_HISTORY_BYTES_MIN`]; 0 switches watches off.
+        pub watch_history_bytes: usize = HISTORY_BYTES_DEFAULT
+            => integer("limits.watch_history_bytes").and_then(watch_history_bytes).reload(RESTART),
+        /// `autopilot`.
+        pub autopilot: AutopilotOptions => section(),
+        /// The file that gets the process ID.
+        pub pid_file: Option<PathBuf>
+            => text("pid_file").or_default().map(|path| Some(PathBuf::from(path))).reload(RESTART),
+        /// `None` unless it is enabled.
+        pub syslog: Option<options::SyslogOptions>
+            => computed(&[
+                ("enable_syslog", Flag),
+                ("syslog_facility", Text),
+                ("syslog_socket", Text),
+            ])
+                .reload(RESTART.named("enable_syslog, syslog_*")),
+        /// A line of the log is an object, as Consul's.
+        pub log_json: bool => flag("log_json").reload(RESTART),
+        /// The file that gets the log too.
+        pub log_file: Option<LogFileOptions>
+            => computed(&[
+                ("log_file", Text),
+                ("log_rotate_bytes", Number),
+                ("log_rotate_duration", Kind::Duration),
+                ("log_rotate_max_files", Number),
+            ]).reload(RESTART.named("log_file, log_rotate_*")),
+        /// How a server finds the servers of other datacenters.
+        pub wan: wan::WanOptions => section(),
+        /// How the agent joins and leaves its cluster.
+        pub membership: MembershipOptions => section(),
+        /// `server = false`: this is a client agent.
+        ///
+        /// A client agent starts as a server does: `run_agent` opens its ports, and `Executor::run_first` starts
+        /// its listeners, agent and `HttpService` on a single executor. It has no server port, and keeps a link to a
+        /// server instead of opening shards. Its `Gateway` serves only the agent's own needs. Other requests go over
+        /// the link with their token (`Upstream`, `curia_link::exchange`).
+        pub is_client: bool => computed(&[("server", Flag)]).reload(RESTART),
+        /// The client agent passes requests to Consul until the fleet has moved. A standby reads changes by itself.
+        pub standby: Option<standby::StandbyOptions>
+            => computed(&[
+                ("standby.consul_http_addr", Text),
+                ("standby.consul_dns_addr", Text),
+                ("standby.consul_data_dir", Text),
+                ("standby.token", Text),
+            ]).never_reload(),
+        /// The least severe level that is logged.
+        pub log_level: log::LevelFilter = log::LevelFilter::Info => computed(&[("log_level", Text)]).reload(APPLIED),
+        /// Bounds of each executor's HTTP service; `limits.*` among them.
+        pub http: HttpLimits => section(),
+        /// The DNS interface.
+        pub dns: dns::DnsOptions => section(),
+        /// Whether `ports.dns` or `addresses.dns` was given: then `curia status` reports a port that cannot be opened.
+        pub dns_chosen: bool => no_key().never_reload(),
+        /// `http_config`: what HTTP requests are let in, and what each answer carries.
+        pub http_rules: HttpRules => section(),
+        /// Valid [metadata](curia_state::metadata). Also holds `locality`, under the keys `curia:region` and `curia:zone`.
+        pub node_meta: BTreeMap<String, String>
+            => computed(&[
+                ("node_meta", TextMap),
+                ("locality.region", Text),
+                ("locality.zone", Text),
+                ("advertise_reconnect_timeout", Kind::Duration),
+            ]).reload(APPLIED),
+        /// To be registered at the start; ids differ.
+        pub services: Vec<ServiceDefinition>
+            => computed(&[("services", Kind::Services), ("service", Kind::Services)]).reload(APPLIED),
+        /// To be registered at the start; ids differ.
+        pub checks: Vec<CheckDefinition>
+            => computed(&[("checks", Kind::Checks), ("check", Kind::Checks)]).reload(APPLIED),
+        /// The settings that apply to all checks.
+        pub outputs: OutputOptions => section(),
+        /// What is run at changes, for as long as the server lives.
+        pub watches: Vec<WatchDefinition> => computed(&[("watches", Kind::Watches)]).reload(APPLIED),
+        /// Made by the leader where they are missing.
+        pub config_entries: Vec<ConfigEntry>
+            => computed(&[("config_entries.bootstrap", Kind::Entries)]).reload(APPLIED.named("config_entries")),
+        /// `None` unless it is enabled.
+        pub audit: Option<audit::AuditOptions> => computed(audit::KEYS).reload(APPLIED.named("audit")),
+        /// TLS and the cluster key.
+        pub security: security::SecurityOptions
+            => computed(security::KEYS).reload_with(security::SecurityOptions::take_over),
+        /// `acl`.
+        pub acl: AclOptions => section(),
+        /// `telemetry`.
+        pub telemetry: TelemetryOptions => section(),
+        /// Warnings about accepted values, to be logged once logging has started.
+        pub warnings: Vec<String> => no_key().never_reload(),
+        /// The names of the settings that the agent does not apply, unless that is harmless. `warnings` has the causes.
+        pub ignored_settings: Vec<String> => no_key().reload_with(|old: &mut Vec<String>, new, _| old.clone_from(new)),
+    }
 }
 
 impl AgentConfig {
@@ -298,6 +372,34 @@ impl AgentConfig {
     }
 }
 
+fn node_id(text: String) -> Result<NodeId, String> {
+    Uuid::parse(&text).filter(|id| !id.is_nil()).ok_or_else(|| {
+        format!(
+            "{text:?} is not a node id: give a UUID of 36 characters, or omit it to have one generated"
+        )
+    })
+}
+
+fn multiplier(given: i64) -> Result<u8, String> {
+    match given {
+        1..=10 => Ok(given as u8),
+        _ => Err(format!(
+            "performance.raft_multiplier cannot be {given}. Must be between 1 and 10"
+        )),
+    }
+}
+
+fn watch_history_bytes(given: i64) -> Result<usize, String> {
+    match usize::try_from(given) {
+        Ok(bytes @ (0 | WATCH_HISTORY_BYTES_MIN..)) => Ok(bytes),
+        _ => Err(format!(
+            "{given} is too small: it must be at least {WATCH_HISTORY_BYTES_MIN}, or 0 for no watches"
+        )),
+    }
+}
+
+/// The datacenter unless told otherwise.
+pub const DATACENTER_DEFAULT: &str = "dc1";
 /// Consul's port for servers unless told otherwise.
 pub const SERVER_PORT: u16 = 8300;
 /// Port at which Consul's agents gossip unless told otherwise, and by which its configurations join them.
@@ -308,17 +410,11 @@ pub const SEGMENT_MB_MIN: i64 = 2;
 /// Most: a log has room for four segments.
 pub const SEGMENT_MB_MAX: i64 = 256;
 
-/// Shortest TTL of a session unless `session_ttl_min` says otherwise; Consul's.
-pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
-/// The least allowed `session_ttl_min`: the lease clock moves up to 20 ms at once, and a TTL must be
-/// several times that (`curia_shard::leader_tasks`).
-pub const SESSION_TTL_MIN_LEAST: Duration = Duration::from_millis(100);
-
+/// Highest memory limit, MiB. A figure in bytes is above it.
+const MEMORY_MB_MAX: i64 = 1 << 24;
 /// Least memory for the changes of a shard, bytes: any one change fits.
 pub const WATCH_HISTORY_BYTES_MIN: usize = 1 << 20;
-/// [`AgentConfig::crossing_batch_max`] unless it is configured.
-pub const CROSSING_BATCH_DEFAULT: usize = 64;
-/// Its greatest value: the requests of one turn.
-pub const CROSSING_BATCH_MAX: usize = 2048;
+/// Greatest [`AgentConfig::crossing_batch_max`]: the requests of one turn.
+const CROSSING_BATCH_MAX: usize = 2048;
 /// Most executors of a server.
 pub const EXECUTORS_MAX: u16 = 256;

@@ -4,27 +4,40 @@ use std::{path::PathBuf, time::Duration};
 
 use curia_state::records::AutopilotConfig;
 
-use crate::acl::Secret;
+use crate::{
+    LOG,
+    acl::Secret,
+    changes::{APPLIED, RESTART, Reload},
+    keys::Kind::{self, Flag, Number, Text, Texts},
+    setting::{computed, duration, flag, number, settings, text},
+};
 
-/// `autopilot`: what a new cluster begins with; later the operator's API decides.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AutopilotOptions {
-    /// `cleanup_dead_servers`.
-    pub cleanup_dead_servers: bool,
-    /// `last_contact_threshold`: without the leader for longer, a server is not healthy.
-    pub last_contact_threshold: Duration,
-    /// `max_trailing_logs`: further behind, a server is not healthy.
-    pub max_trailing_logs: u64,
-    /// `min_quorum`: servers below which none is removed; 0 for no such bound.
-    pub min_quorum: u32,
-    /// `server_stabilization_time`: healthy for so long before a new server votes.
-    pub server_stabilization_time: Duration,
-    /// `redundancy_zone_tag`: the key of `node_meta` that names a server's zone; empty for no zones.
-    pub redundancy_zone_tag: String,
-    /// `disable_upgrade_migration`: versions play no part in promotion.
-    pub disable_upgrade_migration: bool,
-    /// `upgrade_version_tag`: the key of `node_meta` that names a server's version; empty for curia's own.
-    pub upgrade_version_tag: String,
+const AUTOPILOT: Reload = RESTART.named("autopilot");
+
+settings! {
+    /// `autopilot`: what a new cluster begins with; later the operator's API decides.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct AutopilotOptions {
+        /// Whether dead servers are removed.
+        pub cleanup_dead_servers: bool = true => flag("autopilot.cleanup_dead_servers").reload(AUTOPILOT),
+        /// Without the leader for longer, a server is not healthy.
+        pub last_contact_threshold: Duration = Duration::from_millis(200)
+            => duration("autopilot.last_contact_threshold", Duration::ZERO).reload(AUTOPILOT),
+        /// Further behind, a server is not healthy.
+        pub max_trailing_logs: u64 = 250
+            => number("autopilot.max_trailing_logs", 0..=u32::MAX.into()).reload(AUTOPILOT),
+        /// Servers below which none is removed; 0 for no such bound.
+        pub min_quorum: u32 => number("autopilot.min_quorum", 0..=u32::MAX.into()).reload(AUTOPILOT),
+        /// Healthy for so long before a new server votes.
+        pub server_stabilization_time: Duration = Duration::from_secs(10)
+            => duration("autopilot.server_stabilization_time", Duration::ZERO).reload(AUTOPILOT),
+        /// The key of `node_meta` that names a server's zone; empty for no zones.
+        pub redundancy_zone_tag: String => text("autopilot.redundancy_zone_tag").reload(AUTOPILOT),
+        /// Versions play no part in promotion.
+        pub disable_upgrade_migration: bool => flag("autopilot.disable_upgrade_migration").reload(AUTOPILOT),
+        /// The key of `node_meta` that names a server's version; empty for curia's own.
+        pub upgrade_version_tag: String => text("autopilot.upgrade_version_tag").reload(AUTOPILOT),
+    }
 }
 
 impl AutopilotOptions {
@@ -45,21 +58,6 @@ impl AutopilotOptions {
     }
 }
 
-impl Default for AutopilotOptions {
-    fn default() -> Self {
-        Self {
-            cleanup_dead_servers: true,
-            last_contact_threshold: Duration::from_millis(200),
-            max_trailing_logs: 250,
-            min_quorum: 0,
-            server_stabilization_time: Duration::from_secs(10),
-            redundancy_zone_tag: String::new(),
-            disable_upgrade_migration: false,
-            upgrade_version_tag: String::new(),
-        }
-    }
-}
-
 /// Whether a signal makes an agent leave its cluster before it stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leave {
@@ -71,34 +69,33 @@ pub enum Leave {
     Always,
 }
 
-/// How an agent joins and leaves its cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MembershipOptions {
-    /// `read_replica`, `non_voting_server`: it never becomes a voter.
-    pub read_replica: bool,
-    /// `leave_on_terminate`: SIGTERM removes it from the peer set before it stops.
-    pub leave_on_terminate: Leave,
-    /// `skip_leave_on_interrupt = false`: SIGINT does the same.
-    pub leave_on_interrupt: Leave,
-    /// `rejoin_after_leave`: when started after `curia leave`, it joins again as a new member. If it is not set, that
-    /// takes `retry_join` or `curia join`.
-    pub rejoin_after_leave: Option<bool>,
-    /// `reconnect_timeout`: as the leader, it removes a server that has been silent for this long.
-    pub reconnect_timeout: Duration,
-    /// `client_failure_timeout`: as the leader, it marks a client agent as failed after this silence; `None` for the default.
-    pub client_failure_timeout: Option<Duration>,
-}
+/// Shortest `reconnect_timeout`: the silence after which a server counts as failed.
+const RECONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
-impl Default for MembershipOptions {
-    fn default() -> Self {
-        Self {
-            read_replica: false,
-            leave_on_terminate: Leave::Never,
-            leave_on_interrupt: Leave::Never,
-            rejoin_after_leave: None,
-            reconnect_timeout: Duration::from_secs(72 * 3600),
-            client_failure_timeout: None,
-        }
+const MEMBERSHIP: Reload = RESTART.named(
+    "read_replica, leave_on_terminate, skip_leave_on_interrupt, rejoin_after_leave, reconnect_timeout, client_failure_timeout",
+);
+
+settings! {
+    /// How an agent joins and leaves its cluster.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct MembershipOptions {
+        /// It never becomes a voter.
+        pub read_replica: bool => flag("read_replica").reload(MEMBERSHIP),
+        /// Whether SIGTERM removes it from the peer set before it stops.
+        pub leave_on_terminate: Leave = Leave::Never => computed(&[("leave_on_terminate", Flag)]).reload(MEMBERSHIP),
+        /// Whether SIGINT does the same.
+        pub leave_on_interrupt: Leave = Leave::Never
+            => computed(&[("skip_leave_on_interrupt", Flag)]).reload(MEMBERSHIP),
+        /// When started after `curia leave`, it joins again as a new member. If it is not set, that takes `retry_join` or
+        /// `curia join`.
+        pub rejoin_after_leave: Option<bool> => flag("rejoin_after_leave").map(Some).reload(MEMBERSHIP),
+        /// As the leader, it removes a server that has been silent for this long.
+        pub reconnect_timeout: Duration = Duration::from_secs(72 * 3600)
+            => duration("reconnect_timeout", RECONNECT_TIMEOUT_MIN).or_default().reload(MEMBERSHIP),
+        /// As the leader, it marks a client agent as failed after this silence; `None` for the default.
+        pub client_failure_timeout: Option<Duration>
+            => computed(&[("client_failure_timeout", Kind::Duration)]).reload(MEMBERSHIP),
     }
 }
 
@@ -114,24 +111,22 @@ pub enum IoBackend {
     Epoll,
 }
 
-/// The pace of background work on the log and the Raft snapshots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MaintenanceOptions {
-    /// `log.scrub_interval`: the pause before each pass of the scrub; 0 for no scrub.
-    pub scrub_interval: Duration,
-    /// `log.scrub_mb_per_second`, in bytes: the rate at which each executor's scrub reads; not 0.
-    pub scrub_bytes_per_second: u64,
-    /// `log.transfer_mb_per_second`, in bytes: the rate at which the server sends snapshots; 0 for no limit.
-    pub transfer_bytes_per_second: u64,
-}
+/// Highest rate that can be configured, MiB/s.
+const MB_PER_SECOND_MAX: i64 = 1 << 20;
 
-impl Default for MaintenanceOptions {
-    fn default() -> Self {
-        Self {
-            scrub_interval: Duration::from_secs(5 * 60),
-            scrub_bytes_per_second: 4 << 20,
-            transfer_bytes_per_second: 256 << 20,
-        }
+settings! {
+    /// The pace of background work on the log and the Raft snapshots.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct MaintenanceOptions {
+        /// The pause before each pass of the scrub; 0 for no scrub.
+        pub scrub_interval: Duration = Duration::from_secs(5 * 60)
+            => duration("log.scrub_interval", Duration::ZERO).reload(LOG),
+        /// The rate at which each executor's scrub reads.
+        pub scrub_bytes_per_second: u64 = 4 << 20
+            => number("log.scrub_mb_per_second", 1..=MB_PER_SECOND_MAX).map(|mb: u64| mb << 20).reload(LOG),
+        /// The rate at which the server sends snapshots; 0 for no limit.
+        pub transfer_bytes_per_second: u64 = 256 << 20
+            => number("log.transfer_mb_per_second", 0..=MB_PER_SECOND_MAX).map(|mb: u64| mb << 20).reload(LOG),
     }
 }
 
@@ -147,28 +142,24 @@ pub enum ScriptChecks {
     All,
 }
 
-/// The settings that apply to all checks of this agent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OutputOptions {
-    /// `check_update_interval`: an output that changed alone reaches the catalog after this time; 0 for at
-    /// once.
-    pub update_interval: Duration,
-    /// `check_output_max_size`: what is kept of each, bytes, from 1; `None` where it was not given.
-    pub bytes_max: Option<usize>,
-    /// `discard_check_output`: nothing is kept.
-    pub discard: bool,
-    /// `enable_script_checks`, `enable_local_script_checks`.
-    pub scripts: ScriptChecks,
-}
+const OUTPUT: Reload =
+    APPLIED.named("check_update_interval, check_output_max_size, discard_check_output");
 
-impl Default for OutputOptions {
-    fn default() -> Self {
-        Self {
-            update_interval: Duration::from_secs(5 * 60),
-            bytes_max: None,
-            discard: false,
-            scripts: ScriptChecks::default(),
-        }
+settings! {
+    /// The settings that apply to all checks of this agent.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct OutputOptions {
+        /// Which script checks may run.
+        pub scripts: ScriptChecks
+            => computed(&[("enable_script_checks", Flag), ("enable_local_script_checks", Flag)])
+                .reload(APPLIED.named("enable_script_checks, enable_local_script_checks")),
+        /// An output that changed alone reaches the catalog after this time; 0 for at once.
+        pub update_interval: Duration = Duration::from_secs(5 * 60)
+            => duration("check_update_interval", Duration::ZERO).reload(OUTPUT),
+        /// What is kept of each output, bytes, from 1; `None` where it was not given.
+        pub bytes_max: Option<usize> => computed(&[("check_output_max_size", Number)]).reload(OUTPUT),
+        /// Nothing is kept.
+        pub discard: bool => flag("discard_check_output").reload(OUTPUT),
     }
 }
 
@@ -185,21 +176,32 @@ pub struct LogFileOptions {
     pub older_max: Option<usize>,
 }
 
-/// `telemetry`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TelemetryOptions {
-    /// `prometheus_retention_time`; 0: `/v1/agent/metrics?format=prometheus` answers 415.
-    pub prometheus_retention_time: Duration,
-    /// `disable_hostname`: gauges do not carry the node's name.
-    pub disable_hostname: bool,
-    /// `metrics_prefix`: not empty.
-    pub metrics_prefix: String,
-    /// `filter_default`: whether metrics that no filter speaks of are shown.
-    pub filter_default: bool,
-    /// `prefix_filter`: prefixes and whether metrics with them are shown; the longest one decides.
-    pub prefix_filter: Vec<(String, bool)>,
-    /// `statsd_address`, `dogstatsd_addr`.
-    pub sinks: Vec<StatsdSink>,
+const TELEMETRY: Reload = RESTART.named("telemetry");
+const FILTERS: Reload = APPLIED.named("telemetry.filter_default, telemetry.prefix_filter");
+
+settings! {
+    /// `telemetry`.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct TelemetryOptions {
+        /// 0: `/v1/agent/metrics?format=prometheus` answers 415.
+        pub prometheus_retention_time: Duration
+            => duration("telemetry.prometheus_retention_time", Duration::ZERO).reload(TELEMETRY),
+        /// Gauges do not carry the node's name.
+        pub disable_hostname: bool => flag("telemetry.disable_hostname").reload(TELEMETRY),
+        /// Not empty.
+        pub metrics_prefix: String = "consul".into() => text("telemetry.metrics_prefix").or_default().reload(TELEMETRY),
+        /// Whether metrics that no filter speaks of are shown.
+        pub filter_default: bool = true => flag("telemetry.filter_default").reload(FILTERS),
+        /// Prefixes and whether metrics with them are shown; the longest one decides.
+        pub prefix_filter: Vec<(String, bool)> => computed(&[("telemetry.prefix_filter", Texts)]).reload(FILTERS),
+        /// The daemons that get the metrics.
+        pub sinks: Vec<StatsdSink>
+            => computed(&[
+                ("telemetry.statsd_address", Text),
+                ("telemetry.dogstatsd_addr", Text),
+                ("telemetry.dogstatsd_tags", Texts),
+            ]).reload(TELEMETRY),
+    }
 }
 
 /// A daemon that gets the metrics.
@@ -218,19 +220,6 @@ pub struct SyslogOptions {
     pub facility: u8,
     /// `syslog_socket`.
     pub socket: PathBuf,
-}
-
-impl Default for TelemetryOptions {
-    fn default() -> Self {
-        Self {
-            prometheus_retention_time: Duration::ZERO,
-            disable_hostname: false,
-            metrics_prefix: "consul".into(),
-            filter_default: true,
-            prefix_filter: Vec::new(),
-            sinks: Vec::new(),
-        }
-    }
 }
 
 /// A watch of a configuration (`watches`).

@@ -8,6 +8,8 @@ pub use curia_tls::{Settings, Step, derived::Issuer};
 use crate::{
     AgentConfig, HttpAddress,
     acl::{DefaultPolicy, Secret},
+    changes::{APPLIED, Changes, PROTECTION, RESTART},
+    keys::Kind::{self, Duration, Flag, Number, Text, Texts},
 };
 
 /// The environment variable with the cluster key.
@@ -24,6 +26,63 @@ pub const KEY_MARKER_FILE: &str = "had-cluster-key";
 /// The file in the data directory with the [`Steps`] of the last start.
 pub const STEPS_FILE: &str = "server-port";
 
+/// The keys of [`SecurityOptions`].
+pub(crate) const KEYS: &[(&str, Kind)] = &[
+    ("addresses.https", Text),
+    ("ports.https", Number),
+    ("limits.https_handshake_timeout", Duration),
+    ("limits.rpc_handshake_timeout", Duration),
+    ("tls.defaults.ca_file", Text),
+    ("tls.defaults.ca_path", Text),
+    ("tls.defaults.cert_file", Text),
+    ("tls.defaults.key_file", Text),
+    ("tls.defaults.tls_cipher_suites", Text),
+    ("tls.defaults.tls_min_version", Text),
+    ("tls.defaults.verify_incoming", Flag),
+    ("tls.defaults.verify_outgoing", Flag),
+    ("tls.defaults.verify_server_hostname", Flag),
+    ("tls.https.ca_file", Text),
+    ("tls.https.ca_path", Text),
+    ("tls.https.cert_file", Text),
+    ("tls.https.key_file", Text),
+    ("tls.https.tls_cipher_suites", Text),
+    ("tls.https.tls_min_version", Text),
+    ("tls.https.verify_incoming", Flag),
+    ("tls.internal_rpc.ca_file", Text),
+    ("tls.internal_rpc.ca_path", Text),
+    ("tls.internal_rpc.cert_file", Text),
+    ("tls.internal_rpc.key_file", Text),
+    ("tls.internal_rpc.tls_cipher_suites", Text),
+    ("tls.internal_rpc.tls_min_version", Text),
+    ("tls.internal_rpc.verify_incoming", Flag),
+    ("tls.internal_rpc.verify_outgoing", Flag),
+    ("tls.internal_rpc.verify_server_hostname", Flag),
+    ("ca_file", Text),
+    ("ca_path", Text),
+    ("cert_file", Text),
+    ("key_file", Text),
+    ("tls_cipher_suites", Text),
+    ("tls_min_version", Text),
+    ("verify_incoming", Flag),
+    ("verify_incoming_https", Flag),
+    ("verify_incoming_rpc", Flag),
+    ("verify_outgoing", Flag),
+    ("verify_server_hostname", Flag),
+    ("encrypt", Text),
+    ("encrypt_accept", Texts),
+    ("encrypt_verify_incoming", Flag),
+    ("encrypt_verify_outgoing", Flag),
+    ("server_port_tls", Text),
+    ("insecure.server_port", Flag),
+    ("insecure.volatile_data_dir", Flag),
+    ("enable_agent_tls_for_checks", Flag),
+    ("auto_encrypt.allow_tls", Flag),
+    ("auto_encrypt.cert_ttl", Duration),
+    ("auto_encrypt.tls", Flag),
+    ("auto_encrypt.dns_san", Texts),
+    ("auto_encrypt.ip_san", Texts),
+];
+
 /// How an agent protects its ports and the connections that it makes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecurityOptions {
@@ -37,6 +96,31 @@ pub struct SecurityOptions {
     pub step: Option<Step>,
     /// `insecure`.
     pub insecure: Insecure,
+}
+
+impl SecurityOptions {
+    /// The reload rule: certificates and keys change at once, and all else with a restart.
+    pub(crate) fn take_over(&mut self, new: &Self, changes: &mut Changes) {
+        const FIXED: &str = "ports.https, verify_*, encrypt_verify_*, auto_encrypt, server_port_tls, insecure, or whether tls and encrypt are set";
+        let before = self.settings.clone();
+        self.settings.reload(&new.settings);
+        if self.settings != before {
+            changes.record(APPLIED.named("certificates or keys"));
+        }
+        if self.settings.has_keys_of(&new.settings) {
+            self.stored_key.clone_from(&new.stored_key);
+        }
+        // Naming the step that is in force changes nothing.
+        self.step = new.step;
+        // The names in certificates follow `domain`, which is no protection.
+        let mut in_same_domain = new.clone();
+        (in_same_domain.settings.domain).clone_from(&self.settings.domain);
+        if *self != in_same_domain {
+            changes.record(PROTECTION.named(FIXED));
+        } else if self != new {
+            changes.record(RESTART.named(FIXED));
+        }
+    }
 }
 
 /// The cluster key, as far as the data directory keeps it.

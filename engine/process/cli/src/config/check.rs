@@ -1,4 +1,4 @@
-//! Applies defaults and validates the configuration, each value alone and in combination.
+//! Reads the declared settings, fills the computed fields, and validates the combinations of values.
 //!
 //! Validation does not stop at the first error: all errors are reported together.
 
@@ -11,23 +11,19 @@ use std::{
 };
 
 use curia_config::{
-    AgentConfig, BootstrapMode, DataDir, EXECUTORS_MAX, LogCompletion, LogOptions, RaftOptions,
-    SEGMENT_MB_MAX, SEGMENT_MB_MIN, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST,
-    WATCH_HISTORY_BYTES_MIN,
-    http_limits::{
-        ARCHIVE_BYTES_MAX, HttpLimits, RateMode, RequestLimits, TXN_BODY_BYTES_MAX, TXN_OPS_DEFAULT,
-    },
+    AgentConfig, BootstrapMode, DATACENTER_DEFAULT, DataDir, EXECUTORS_MAX, LogOptions,
+    SERVER_PORT,
+    http_limits::HttpLimits,
+    keys::KEYS,
+    setting::{Section, at_least, in_range},
 };
 use curia_membership::hold;
 use curia_runtime::monitor::parse_level;
-use curia_state::{HISTORY_BYTES_DEFAULT, locality, locality::Locality};
+use curia_state::{locality, locality::Locality};
 use curia_syntax::go_compat::quote;
 use wire::{
-    Depths, Uuid,
-    limits::{
-        COMMAND_BYTES_MAX, KEY_BYTES_MAX, SHARDS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX, VOTERS_MAX,
-        WAIT_MS_DEFAULT, WAIT_MS_MAX,
-    },
+    Depths,
+    limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, VOTERS_MAX, WAIT_MS_MAX},
 };
 
 use super::{
@@ -40,7 +36,7 @@ use super::{
     entries::entries,
     layer::{Layer, Sourced},
     membership::{check_client, is_client, membership, missing_agent_token},
-    options::{acl, autopilot, http_rules, log_file, outputs, telemetry},
+    options::{acl, http_rules, log_file, outputs, telemetry},
     scripts::check_scripts,
     security::security,
     server_port,
@@ -64,8 +60,6 @@ pub(crate) enum Purpose {
 const COMMAND_OVERHEAD_BYTES: usize = 1024;
 /// Longest body of a transaction that can be allowed, bytes: its command in Base64 and JSON.
 const TXN_BYTES_LIMIT_MAX: usize = 2 * COMMAND_BYTES_MAX;
-/// Longest TTL of a session, Consul's.
-const SESSION_TTL_MAX: Duration = Duration::from_secs(86_400);
 /// Longest name of a node, bytes.
 const NODE_NAME_BYTES_MAX: usize = 255;
 /// Longest label of a DNS name, bytes.
@@ -82,6 +76,14 @@ impl Findings {
             self.errors.push(error);
             fallback
         })
+    }
+
+    /// The declared settings of a section. Its computed fields and inner sections have their defaults.
+    pub(super) fn read<T: Section>(&mut self, layer: &Layer) -> T {
+        let mut errors = Vec::new();
+        let section = T::read(&layer.scalars, &mut errors);
+        self.errors.extend(errors.into_iter().map(ConfigError));
+        section
     }
 }
 
@@ -133,7 +135,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let bootstrap = bootstrap(layer, dev && !is_client(layer), &mut out.warnings);
     let mut bootstrap = out.or(bootstrap, BootstrapMode::Alone);
     let server_port = server_port(layer, bootstrap, all_read);
-    let server_port = out.or(server_port, 8300);
+    let server_port = out.or(server_port, SERVER_PORT);
     let bind_ip = match layer.text("bind_addr") {
         Some(bind) => out.or(ip(&bind), Ipv4Addr::LOCALHOST.into()),
         None if dev => IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -149,18 +151,13 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let http_addresses = http_addresses(layer);
     let http_addresses = out.or(http_addresses, Vec::new());
     out.or(check_overlap(server_bind, &http_addresses), ());
-    let datacenter = out.or(datacenter(layer), "dc1".into());
+    let datacenter = out.or(datacenter(layer), DATACENTER_DEFAULT.into());
     let server_of = (!is_client(layer)).then_some(&*datacenter);
     let security = security(layer, server_of, &http_addresses, out);
     let audit = super::audit::audit(layer, out);
     let https = &security.https_addresses;
     out.or(check_https_port(server_bind, &http_addresses, https), ());
     let (executors, executors_chosen) = out.or(executors(layer), (1, false));
-    let crossing_batch = layer.number("crossing_batch_max");
-    let crossing_batch = out.or(
-        range(crossing_batch, 1, curia_config::CROSSING_BATCH_MAX as i64),
-        None,
-    );
     let data_dir = match role_known && (all_read || layer.text("data_dir").is_some()) {
         true => data_dir(layer, dev, purpose, &mut out.warnings),
         false => Ok(DataDir::Temporary),
@@ -178,42 +175,31 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         ));
     }
     let join_port = match server_port {
-        0 if is_client(layer) => curia_config::SERVER_PORT,
+        0 if is_client(layer) => SERVER_PORT,
         port => port.max(1),
     };
     let joined = out.or(retry_join(layer, join_port), Vec::new());
     let join_programs =
         super::join_programs::join_programs(layer, "retry_join", join_port, true, out);
     let can_join = !(joined.is_empty() && join_programs.is_empty()) && server_port != 0;
-    let mut membership = membership(layer, &mut bootstrap, can_join, out);
+    let membership = membership(layer, &mut bootstrap, can_join, out);
     let mut wan = wan(layer, server_port, out);
     if wan.enabled {
         wan.join_programs =
             super::join_programs::join_programs(layer, "retry_join_wan", server_port, false, out);
     }
-    membership.client_failure_timeout =
-        out.or(super::membership::client_failure_timeout(layer), None);
     let gossip_port = out.or(gossip_port(layer), None);
     let node_name = node_name(layer, &mut out.warnings);
+    let declared: AgentConfig = out.read(layer);
     AgentConfig {
         dev,
         is_client: is_client(layer),
-        standby: None,
         membership,
         wan,
         bootstrap,
         retry_join: without_gossip(joined, gossip_port, server_port, &mut out.warnings.texts),
         join_programs,
-        retry_interval: out.or(
-            duration(
-                layer.number("retry_interval"),
-                Duration::from_secs(30),
-                Duration::from_millis(1),
-            ),
-            Duration::ZERO,
-        ),
         node_name: out.or(node_name, String::new()),
-        node_id: out.or(node_id(layer), None),
         node_meta: node_meta(layer, out),
         primary_datacenter: primary_datacenter(layer, &datacenter, out),
         datacenter,
@@ -236,25 +222,9 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
             .map(|it| PathBuf::from(it.value)),
         executors,
         executors_chosen,
-        crossing_batch_max: crossing_batch
-            .map_or(curia_config::CROSSING_BATCH_DEFAULT, |it| it as usize),
-        shards: out
-            .or(range(layer.number("shards"), 1, SHARDS_MAX as i64), None)
-            .map(|shards| shards as u16),
-        shard_depths: Depths::NONE,
         log: log_options(layer, out),
         io_backend: out.or(super::host::io_backend(layer), Default::default()),
-        memory_bytes: out.or(super::host::memory_bytes(layer), None),
-        raft: raft_options(layer, out),
-        rpc_hold_timeout: out.or(
-            duration(
-                layer.number("performance.rpc_hold_timeout"),
-                Duration::from_secs(7),
-                Duration::from_millis(1),
-            ),
-            Duration::ZERO,
-        ),
-        watch_history_bytes: watch_history_bytes(layer, out),
+        raft: out.read(layer),
         http: limits(layer, out),
         http_rules: http_rules(layer, out),
         dns: super::dns::dns(layer, out),
@@ -268,18 +238,13 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         acl: acl(layer, out),
         security,
         audit,
-        autopilot: autopilot(layer, out),
+        autopilot: out.read(layer),
         telemetry: telemetry(layer, out),
-        pid_file: layer
-            .nonempty_text("pid_file")
-            .map(|path| PathBuf::from(path.value)),
-        log_level: out.or(log_level(layer), log::LevelFilter::Info),
-        log_json: layer.is_on("log_json"),
+        log_level: out.or(log_level(layer), None).unwrap_or(declared.log_level),
         syslog: super::sinks::syslog(layer, out),
         watched_paths: watched_paths(layer),
         log_file: log_file(layer, out),
-        warnings: Vec::new(),
-        ignored_settings: Vec::new(),
+        ..declared
     }
 }
 
@@ -305,10 +270,7 @@ fn watched_paths(layer: &Layer) -> Vec<PathBuf> {
             .iter()
             .any(|it| key.ends_with(it))
     };
-    let keys = super::keys::KEYS
-        .iter()
-        .map(|(key, _)| *key)
-        .filter(is_of_tls);
+    let keys = KEYS.iter().map(|(key, _)| *key).filter(is_of_tls);
     let tls = keys.filter_map(|key| {
         let mut path = PathBuf::from(layer.nonempty_text(key)?.value);
         path.extend(
@@ -401,7 +363,7 @@ fn server_port(
     all_read: bool,
 ) -> Result<u16, ConfigError> {
     let given = layer.number("ports.server");
-    match port(given.clone(), "-server-port", 8300, false)? {
+    match port(given.clone(), "-server-port", SERVER_PORT.into(), false)? {
         -1 if bootstrap == BootstrapMode::Alone || !all_read || is_client(layer) => Ok(0),
         -1 => err(format!(
             "{}: -1 disables the port that other servers connect to: this is allowed only for a \
@@ -413,117 +375,49 @@ fn server_port(
 }
 
 pub(super) fn range(
-    value: Option<Sourced<i64>>,
+    given: Option<Sourced<i64>>,
     min: i64,
     max: i64,
 ) -> Result<Option<i64>, ConfigError> {
-    match value {
-        Some(Sourced { value, origin }) if value < min || value > max => err(match max {
-            i64::MAX => format!("{origin}: {value} is too small: it must be at least {min}"),
-            _ => format!("{origin}: {value} is not between {min} and {max}"),
-        }),
-        value => Ok(value.map(|value| value.value)),
-    }
+    checked(given, |number| in_range(number, &(min..=max)))
 }
 
 pub(super) fn duration(
-    value: Option<Sourced<i64>>,
+    given: Option<Sourced<i64>>,
     default: Duration,
     min: Duration,
 ) -> Result<Duration, ConfigError> {
-    match value {
-        Some(Sourced { value, origin }) if value < min.as_nanos() as i64 => err(format!(
-            "{origin}: too short: it must be at least {}",
-            humantime::format_duration(min)
-        )),
-        value => Ok(value.map_or(default, |value| Duration::from_nanos(value.value as u64))),
-    }
+    Ok(checked(given, |nanos| at_least(nanos, min))?.unwrap_or(default))
 }
 
-fn raft_options(layer: &Layer, out: &mut Findings) -> RaftOptions {
-    let whole = |key, out: &mut Findings| out.or(range(layer.number(key), 0, i64::MAX), None);
-    // As in Consul, 0 is the default where it could mean nothing else.
-    let interval = layer.number("raft_snapshot_interval");
-    RaftOptions {
-        multiplier: out.or(multiplier(layer), 1),
-        snapshot_threshold: whole("raft_snapshot_threshold", out)
-            .filter(|entries| *entries > 0)
-            .unwrap_or(16_384) as u64,
-        snapshot_interval: out.or(
-            duration(
-                interval.filter(|interval| interval.value != 0),
-                Duration::from_secs(30),
-                Duration::from_millis(10),
-            ),
-            Duration::ZERO,
-        ),
-        trailing_logs: whole("raft_trailing_logs", out).unwrap_or(10_240) as u64,
-    }
+/// Converts a value, if it is given. An error gets the value's origin.
+pub(super) fn checked<T, U>(
+    given: Option<Sourced<T>>,
+    convert: impl FnOnce(T) -> Result<U, String>,
+) -> Result<Option<U>, ConfigError> {
+    let Some(Sourced { value, origin }) = given else {
+        return Ok(None);
+    };
+    convert(value)
+        .map(Some)
+        .or_else(|why| err(format!("{origin}: {why}")))
 }
 
-fn multiplier(layer: &Layer) -> Result<u8, ConfigError> {
-    match layer.number("performance.raft_multiplier") {
-        Some(multiplier) if !(1..=10).contains(&multiplier.value) => err(format!(
-            "{}: performance.raft_multiplier cannot be {}. Must be between 1 and 10",
-            multiplier.origin, multiplier.value
-        )),
-        // Ours of 1 is Consul's of 1: what it recommends for production, and what a LAN bears.
-        multiplier => Ok(multiplier.map_or(1, |multiplier| multiplier.value as u8)),
-    }
-}
-
-/// `log.segment_mb` unless given.
-const SEGMENT_MB: i64 = 32;
-
-/// The same with `-dev`, MiB: what is written first and read back at each start, since nothing is kept.
-const SEGMENT_MB_DEV: i64 = 8;
+/// The default size of a segment with `-dev`: it is written first and read back at each start, since nothing is kept.
+const SEGMENT_BYTES_DEV: u64 = 8 << 20;
 
 fn log_options(layer: &Layer, out: &mut Findings) -> LogOptions {
-    let segment_mb = out.or(
-        range(
-            layer.number("log.segment_mb"),
-            SEGMENT_MB_MIN,
-            SEGMENT_MB_MAX,
-        ),
-        None,
-    );
-    let unless_given = match layer.dev {
-        true => SEGMENT_MB_DEV,
-        false => SEGMENT_MB,
-    };
+    let declared: LogOptions = out.read(layer);
+    let has_dev_default = layer.dev && layer.number("log.segment_mb").is_none();
     LogOptions {
-        completion: out.or(completion(layer), LogCompletion::default()),
-        require_direct: layer.is_on("log.require_direct"),
-        segment_bytes: segment_mb.unwrap_or(unless_given) as u64 * 1024 * 1024,
-        maintenance: super::host::maintenance(layer, out),
-    }
-}
-
-fn completion(layer: &Layer) -> Result<LogCompletion, ConfigError> {
-    match layer.text("log.completion") {
-        None => Ok(LogCompletion::default()),
-        Some(Sourced { value, origin }) => match value {
-            "eventfd" => Ok(LogCompletion::Eventfd),
-            "poll" => Ok(LogCompletion::Poll),
-            _ => err(format!(
-                "{origin}: {value:?} is not known: use eventfd or poll"
-            )),
+        segment_bytes: if has_dev_default {
+            SEGMENT_BYTES_DEV
+        } else {
+            declared.segment_bytes
         },
+        maintenance: out.read(layer),
+        ..declared
     }
-}
-
-/// 0 switches watches off.
-fn watch_history_bytes(layer: &Layer, out: &mut Findings) -> usize {
-    let found = match layer.number("limits.watch_history_bytes") {
-        None => Ok(HISTORY_BYTES_DEFAULT),
-        Some(Sourced { value, .. }) if value == 0 || value >= WATCH_HISTORY_BYTES_MIN as i64 => {
-            Ok(value as usize)
-        }
-        Some(Sourced { value, origin }) => err(format!(
-            "{origin}: {value} is too small: it must be at least {WATCH_HISTORY_BYTES_MIN}, or 0 for no watches"
-        )),
-    };
-    out.or(found, HISTORY_BYTES_DEFAULT)
 }
 
 fn limits(layer: &Layer, out: &mut Findings) -> HttpLimits {
@@ -547,54 +441,16 @@ fn limits(layer: &Layer, out: &mut Findings) -> HttpLimits {
         COMMAND_BYTES_MAX - KEY_BYTES_MAX - COMMAND_OVERHEAD_BYTES,
     );
     let txn = bytes("limits.txn_max_req_len", TXN_BYTES_LIMIT_MAX);
-    let value = value.unwrap_or(VALUE_BYTES_MAX);
-    let ops = range(layer.number("limits.txn_max_ops"), 1, TXN_OPS_MAX as i64);
-    let archive = range(layer.number("limits.snapshot_max_size"), 1, i64::MAX);
-    let clients = layer.number("limits.http_max_conns_per_client");
+    let declared: HttpLimits = out.read(layer);
+    let value = value.unwrap_or(declared.value_bytes_max);
     HttpLimits {
         value_bytes_max: value,
         // As in Consul: a value that may be put may be put in a transaction.
-        txn_bytes_max: txn.unwrap_or(TXN_BODY_BYTES_MAX).max(value),
-        txn_ops_max: out
-            .or(ops, None)
-            .map_or(TXN_OPS_DEFAULT, |ops| ops as usize),
-        client_connections_max: match clients.map(|clients| clients.value) {
-            Some(most @ 1..) => most as usize,
-            // As in Consul, negative numbers too.
-            _ => usize::MAX,
-        },
-        archive_bytes_max: out
-            .or(archive, None)
-            .map_or(ARCHIVE_BYTES_MAX, |bytes| bytes as usize),
-        requests: request_limits(layer, out),
-        wait_ms_default: wait_ms(layer, "default_query_time", WAIT_MS_DEFAULT, out),
-        wait_ms_max: wait_ms(layer, "max_query_time", WAIT_MS_MAX, out),
-        session_ttl_min: out.or(session_ttl_min(layer), SESSION_TTL_MIN),
-        ..super::http_options::timeouts(layer, out)
-    }
-}
-
-fn request_limits(layer: &Layer, out: &mut Findings) -> RequestLimits {
-    let mode = match layer.nonempty_text("limits.request_limits.mode") {
-        None => Ok(RateMode::Disabled),
-        Some(Sourced { value, origin }) => match value {
-            "disabled" => Ok(RateMode::Disabled),
-            "permissive" => Ok(RateMode::Permissive),
-            "enforcing" => Ok(RateMode::Enforcing),
-            _ => err(format!(
-                "{origin}: {value:?} is not known: use disabled, permissive or enforcing"
-            )),
-        },
-    };
-    let rate = |key| {
-        let given = layer.number(key)?.value;
-        // As in Consul: a negative one is no bound.
-        (given >= 0).then(|| u32::try_from(given).unwrap_or(u32::MAX))
-    };
-    RequestLimits {
-        mode: out.or(mode, RateMode::Disabled),
-        read_rate: rate("limits.request_limits.read_rate"),
-        write_rate: rate("limits.request_limits.write_rate"),
+        txn_bytes_max: txn.unwrap_or(declared.txn_bytes_max).max(value),
+        requests: out.read(layer),
+        wait_ms_default: wait_ms(layer, "default_query_time", declared.wait_ms_default, out),
+        wait_ms_max: wait_ms(layer, "max_query_time", declared.wait_ms_max, out),
+        ..declared
     }
 }
 
@@ -615,20 +471,6 @@ fn wait_ms(layer: &Layer, key: &'static str, unless_given: u32, out: &mut Findin
         ));
     }
     wait.min(longest).as_millis() as u32
-}
-
-/// 0 is the default, as in Consul.
-fn session_ttl_min(layer: &Layer) -> Result<Duration, ConfigError> {
-    let given = layer.number("session_ttl_min").filter(|ttl| ttl.value != 0);
-    let origin = given.as_ref().map(|ttl| ttl.origin.clone());
-    let ttl = duration(given, SESSION_TTL_MIN, SESSION_TTL_MIN_LEAST)?;
-    if ttl > SESSION_TTL_MAX {
-        return err(format!(
-            "{}: exceeds the maximum session TTL: choose at most 24h",
-            origin.unwrap_or_default()
-        ));
-    }
-    Ok(ttl)
 }
 
 fn node_name(layer: &Layer, warnings: &mut Warnings) -> Result<String, ConfigError> {
@@ -660,19 +502,6 @@ fn node_name(layer: &Layer, warnings: &mut Warnings) -> Result<String, ConfigErr
         quote(name)
     ));
     Ok(name.to_string())
-}
-
-fn node_id(layer: &Layer) -> Result<Option<Uuid>, ConfigError> {
-    let Some(Sourced { value, origin }) = layer.nonempty_text("node_id") else {
-        return Ok(None);
-    };
-    match Uuid::parse(value).filter(|id| !id.is_nil()) {
-        Some(id) => Ok(Some(id)),
-        None => err(format!(
-            "{origin}: {value:?} is not a node id: give a UUID of 36 characters, or omit it to \
-             have one generated"
-        )),
-    }
 }
 
 /// `node_meta`, `advertise_reconnect_timeout` and `locality`, in the form that the catalog stores.
@@ -731,7 +560,9 @@ fn name_of_datacenter(given: &Sourced<&str>) -> Result<String, ConfigError> {
 fn datacenter(layer: &Layer) -> Result<String, ConfigError> {
     layer
         .text("datacenter")
-        .map_or(Ok("dc1".into()), |given| name_of_datacenter(&given))
+        .map_or(Ok(DATACENTER_DEFAULT.into()), |given| {
+            name_of_datacenter(&given)
+        })
 }
 
 /// `primary_datacenter`, or the old `acl_datacenter`, or this one.
@@ -811,14 +642,10 @@ fn executors(layer: &Layer) -> Result<(u16, bool), ConfigError> {
     }
 }
 
-fn log_level(layer: &Layer) -> Result<log::LevelFilter, ConfigError> {
-    match layer.text("log_level") {
-        None => Ok(log::LevelFilter::Info),
-        Some(Sourced { value, origin }) => match parse_level(value) {
-            Some(level) => Ok(level),
-            None => err(format!(
-                "{origin}: {value:?} is not a log level: use trace, debug, info, warn or err"
-            )),
-        },
-    }
+fn log_level(layer: &Layer) -> Result<Option<log::LevelFilter>, ConfigError> {
+    checked(layer.text("log_level"), |name| {
+        parse_level(name).ok_or_else(|| {
+            format!("{name:?} is not a log level: use trace, debug, info, warn or err")
+        })
+    })
 }

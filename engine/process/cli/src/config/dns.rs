@@ -5,14 +5,14 @@ use std::{
     time::Duration,
 };
 
-use curia_config::dns::{DNS_PORT, DnsOptions, SoaOptions};
+use curia_config::dns::{DNS_PORT, DnsOptions, ttl_s};
 use curia_runtime::resolve::resolve_host;
 use curia_syntax::durations::parse_duration;
 
 use super::{
     ConfigError,
     addresses::{expanded, one_ip, port},
-    check::{duration, err, range},
+    check::{checked, err},
     definitions::Findings,
     layer::{Layer, Sourced},
 };
@@ -21,51 +21,27 @@ use super::{
 const RECURSOR_PORT: u16 = 53;
 /// Longest domain, bytes. A name has at most 253, and needs room for a service and a datacenter.
 const DOMAIN_BYTES_MAX: usize = 128;
-/// Longest TTL, seconds (RFC 2181, section 8).
-const TTL_S_MAX: i64 = i32::MAX as i64;
 
 /// Reads the options.
 pub(super) fn dns(layer: &Layer, out: &mut Findings) -> DnsOptions {
-    let default = DnsOptions::default();
     let addresses = match addresses(layer) {
         // HTTP has reported a wrong `client_addr` already.
         Err(error) if out.errors.contains(&error) => Vec::new(),
         found => out.or(found, Vec::new()),
     };
-    let mut keys = Keys { layer, out };
-    let mut domains = keys.domain("domain").map_or(default.domains, |it| vec![it]);
-    domains.extend(keys.domain("alt_domain"));
-    let flag = |key, default| layer.flag(key).map_or(default, |flag| flag.value);
+    let declared: DnsOptions = out.read(layer);
+    let own_domain = out.or(domain(layer, "domain"), None);
+    let mut domains = own_domain.map_or(declared.domains, |domain| vec![domain]);
+    domains.extend(out.or(domain(layer, "alt_domain"), None));
     DnsOptions {
         addresses,
         domains,
-        recursors: keys.recursors(),
-        shuffle_recursors: keys.shuffle_recursors(),
-        recursor_timeout: (keys.time("dns_config.recursor_timeout"))
-            .unwrap_or(default.recursor_timeout),
-        allow_stale: flag("dns_config.allow_stale", default.allow_stale),
-        max_stale: (keys.time("dns_config.max_stale")).unwrap_or(default.max_stale),
-        use_cache: layer.is_on("dns_config.use_cache"),
-        cache_max_age: keys.time("dns_config.cache_max_age"),
-        node_ttl_s: keys.time("dns_config.node_ttl").map_or(0, ttl_s),
+        recursors: recursors(layer, out),
         service_ttls_s: (layer.map("dns_config.service_ttl"))
-            .filter_map(|(name, ttl)| Some((name.to_ascii_lowercase(), keys.usable(ttl_of(ttl))?)))
+            .map(|(name, ttl)| (name.to_ascii_lowercase(), out.or(ttl_of(ttl), 0)))
             .collect(),
-        only_passing: layer.is_on("dns_config.only_passing"),
-        enable_truncate: layer.is_on("dns_config.enable_truncate"),
-        udp_answers_max: keys.limit("dns_config.udp_answer_limit", default.udp_answers_max),
-        addresses_max: keys.limit("dns_config.a_record_limit", default.addresses_max),
-        node_meta_txt: flag(
-            "dns_config.enable_additional_node_meta_txt",
-            default.node_meta_txt,
-        ),
-        disable_compression: layer.is_on("dns_config.disable_compression"),
-        soa: SoaOptions {
-            refresh_s: keys.number("dns_config.soa.refresh", default.soa.refresh_s),
-            retry_s: keys.number("dns_config.soa.retry", default.soa.retry_s),
-            expire_s: keys.number("dns_config.soa.expire", default.soa.expire_s),
-            min_ttl_s: keys.number("dns_config.soa.min_ttl", default.soa.min_ttl_s),
-        },
+        soa: out.read(layer),
+        ..declared
     }
 }
 
@@ -95,10 +71,6 @@ fn addresses(layer: &Layer) -> Result<Vec<SocketAddr>, ConfigError> {
     // A wildcard takes its port at every address of both families.
     let wildcard = addresses.iter().find(|it| it.ip().is_unspecified());
     Ok(wildcard.copied().map_or(addresses, |it| vec![it]))
-}
-
-fn ttl_s(ttl: Duration) -> u32 {
-    ttl.as_secs().min(TTL_S_MAX as u64) as u32
 }
 
 fn ttl_of(Sourced { value, origin }: &Sourced<String>) -> Result<u32, ConfigError> {
@@ -146,73 +118,28 @@ pub(super) fn is_dns_name(name: &str) -> bool {
         .all(|label| (1..=63).contains(&label.len()) && label.bytes().all(is_allowed))
 }
 
-/// Reads keys, and collects their mistakes.
-struct Keys<'a> {
-    layer: &'a Layer,
-    out: &'a mut Findings,
+fn domain(layer: &Layer, key: &'static str) -> Result<Option<String>, ConfigError> {
+    checked(layer.nonempty_text(key), |given| {
+        let domain = given.trim_matches('.').to_ascii_lowercase();
+        if domain.len() <= DOMAIN_BYTES_MAX && is_dns_name(&domain) {
+            return Ok(domain);
+        }
+        Err(format!(
+            "{given:?} is not a DNS name of at most {DOMAIN_BYTES_MAX} bytes"
+        ))
+    })
 }
 
-impl Keys<'_> {
-    fn usable<T>(&mut self, found: Result<T, ConfigError>) -> Option<T> {
-        self.out.or(found.map(Some), None)
-    }
-
-    /// A duration, unless it is absent or 0.
-    fn time(&mut self, key: &'static str) -> Option<Duration> {
-        let given = duration(self.layer.number(key), Duration::ZERO, Duration::ZERO);
-        self.usable(given).filter(|time| !time.is_zero())
-    }
-
-    fn number(&mut self, key: &'static str, default: u32) -> u32 {
-        let given = self.usable(range(self.layer.number(key), 0, TTL_S_MAX));
-        given.flatten().map_or(default, |number| number as u32)
-    }
-
-    /// A limit, for which 0 is the default.
-    fn limit(&mut self, key: &'static str, default: usize) -> usize {
-        match self.number(key, 0) {
-            0 => default,
-            limit => limit as usize,
+fn recursors(layer: &Layer, out: &mut Findings) -> Vec<SocketAddr> {
+    let mut recursors = Vec::new();
+    for Sourced { value, origin } in layer.texts("recursors") {
+        let texts = out.or(expanded(value, origin), String::new());
+        for text in texts.split_whitespace() {
+            let address = recursor(text, origin, out);
+            recursors.extend(address.filter(|address| !recursors.contains(address)));
         }
     }
-
-    fn domain(&mut self, key: &'static str) -> Option<String> {
-        let Sourced { value, origin } = self.layer.nonempty_text(key)?;
-        let domain = value.trim_matches('.').to_ascii_lowercase();
-        if domain.len() <= DOMAIN_BYTES_MAX && is_dns_name(&domain) {
-            return Some(domain);
-        }
-        self.out.error(format!(
-            "{origin}: {value:?} is not a DNS name of at most {DOMAIN_BYTES_MAX} bytes"
-        ));
-        None
-    }
-
-    fn recursors(&mut self) -> Vec<SocketAddr> {
-        let mut recursors = Vec::new();
-        for Sourced { value, origin } in self.layer.texts("recursors") {
-            let texts = self.usable(expanded(value, origin)).unwrap_or_default();
-            for text in texts.split_whitespace() {
-                let address = recursor(text, origin, self.out);
-                recursors.extend(address.filter(|address| !recursors.contains(address)));
-            }
-        }
-        recursors
-    }
-
-    fn shuffle_recursors(&mut self) -> bool {
-        let Some(Sourced { value, origin }) =
-            self.layer.nonempty_text("dns_config.recursor_strategy")
-        else {
-            return false;
-        };
-        let shuffle = match value {
-            "random" => Ok(true),
-            "sequential" => Ok(false),
-            _ => err(format!("{origin}: {value:?} is not sequential or random")),
-        };
-        self.usable(shuffle).unwrap_or(false)
-    }
+    recursors
 }
 
 #[cfg(test)]

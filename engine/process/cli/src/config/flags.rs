@@ -4,7 +4,7 @@
 //! for features that curia lacks (or offers only as a configuration key) are treated as the corresponding
 //! keys, so a start script works unchanged and gets the key's warning. The help shows those in [`FLAG_HELP`].
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
@@ -248,7 +248,7 @@ impl FromArgMatches for ForeignFlags {
 pub(crate) fn keys_help() -> String {
     let mut text = String::from("Configuration keys that curia supports:");
     let mut room = 0;
-    for key in keys_read() {
+    for key in BTreeSet::from_iter(keys_read()) {
         let needed = key.len() + 2;
         if needed > room {
             text.push_str("\n ");
@@ -390,12 +390,14 @@ pub(crate) struct AgentFlags {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::is_key, *};
+    use curia_config::keys::find;
+
+    use super::*;
 
     #[test]
     fn every_flag_of_consuls_has_a_key() {
         for (flag, key, _) in FOREIGN_FLAGS {
-            assert!(is_key(key), "-{flag}: {key}");
+            assert!(find(key).is_some(), "-{flag}: {key}");
         }
     }
 

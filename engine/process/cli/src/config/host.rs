@@ -1,24 +1,9 @@
-//! Validates the use of the host: the pace of the scrub and of snapshot transfers, the memory limit, the I/O backend and the file system.
+//! Validates the use of the host: the I/O backend and the file system.
 
-use std::time::Duration;
-
-use curia_config::{
-    AgentConfig, DataDir, HttpAddress,
-    options::{IoBackend, MaintenanceOptions},
-};
+use curia_config::{AgentConfig, DataDir, HttpAddress, options::IoBackend};
 use curia_runtime::executor::Backend;
 
-use super::{
-    ConfigError,
-    check::{duration, range},
-    definitions::Findings,
-    layer::Layer,
-};
-
-/// Highest rate that can be configured, MiB/s.
-const MB_PER_SECOND_MAX: i64 = 1 << 20;
-/// Highest memory limit, MiB. A figure in bytes is above it.
-const MEMORY_MB_MAX: i64 = 1 << 24;
+use super::{ConfigError, layer::Layer};
 
 /// The types of file systems in memory, as `statfs` reports them.
 const IN_MEMORY: [(u32, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
@@ -60,32 +45,6 @@ fn is_local(config: &AgentConfig) -> bool {
         .chain(&config.dns.addresses)
         .chain([&config.server_bind])
         .all(|address| address.ip().to_canonical().is_loopback())
-}
-
-pub(super) fn maintenance(layer: &Layer, out: &mut Findings) -> MaintenanceOptions {
-    let default = MaintenanceOptions::default();
-    let mut rate = |key, least, default| {
-        let given = out.or(range(layer.number(key), least, MB_PER_SECOND_MAX), None);
-        given.map_or(default, |mb| (mb as u64) << 20)
-    };
-    let scrub = rate("log.scrub_mb_per_second", 1, default.scrub_bytes_per_second);
-    let transfer = rate(
-        "log.transfer_mb_per_second",
-        0,
-        default.transfer_bytes_per_second,
-    );
-    let interval = layer.number("log.scrub_interval");
-    let interval = duration(interval, default.scrub_interval, Duration::ZERO);
-    MaintenanceOptions {
-        scrub_interval: out.or(interval, default.scrub_interval),
-        scrub_bytes_per_second: scrub,
-        transfer_bytes_per_second: transfer,
-    }
-}
-
-pub(super) fn memory_bytes(layer: &Layer) -> Result<Option<u64>, ConfigError> {
-    let mb = range(layer.number("limits.memory_mb"), 0, MEMORY_MB_MAX)?;
-    Ok(mb.map(|mb| (mb as u64) << 20))
 }
 
 pub(super) fn io_backend(layer: &Layer) -> Result<IoBackend, ConfigError> {

@@ -1,11 +1,8 @@
-//! Reads the dashboard's path, and the names, header limit and timeouts of HTTP.
+//! Reads the names and the header limit of HTTP.
 
-use std::{collections::BTreeSet, fs, net::IpAddr, time::Duration};
-
-use curia_config::http_limits::HttpLimits;
+use std::{collections::BTreeSet, fs, net::IpAddr};
 
 use super::{
-    check::duration,
     definitions::Findings,
     dns::is_dns_name,
     layer::{Layer, Sourced},
@@ -17,21 +14,6 @@ const HEADER_SLACK_BYTES: i64 = 4096;
 const MAX_HEADER_BYTES_MIN: i64 = 4096;
 /// Largest `max_header_bytes`.
 const MAX_HEADER_BYTES_MAX: i64 = 64 << 20;
-
-/// `ui_config.content_path` without its outer slashes, unless it is the default.
-pub(super) fn ui_path(layer: &Layer, out: &mut Findings) -> Option<String> {
-    const KEY: &str = "ui_config.content_path";
-    let Sourced { value, origin } = layer.nonempty_text(KEY)?;
-    let path = value.trim_matches('/');
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    let is_segment = |segment: &str| !segment.is_empty() && segment.bytes().all(is_allowed);
-    if path.split('/').all(is_segment) && path.split('/').next() != Some("v1") {
-        return (path != "ui").then(|| path.to_owned());
-    }
-    let why = "must be a path outside /v1/ of letters, digits, '-' and '_', such as /consul/";
-    out.error(format!("{origin}: {value:?} {why}"));
-    None
-}
 
 /// The limit that `http_config.max_header_bytes` sets, bytes. As in Consul, 0 and less ask for the default.
 pub(super) fn header_bytes_max(layer: &Layer, out: &mut Findings) -> Option<usize> {
@@ -97,27 +79,11 @@ fn normalised(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// The default limits with the timeouts of `http_config`. A timeout of 0 asks for its default.
-pub(super) fn timeouts(layer: &Layer, out: &mut Findings) -> HttpLimits {
-    let mut limits = HttpLimits::default();
-    for (key, timeout) in [
-        (
-            "http_config.read_header_timeout",
-            &mut limits.header_timeout,
-        ),
-        ("http_config.read_timeout", &mut limits.body_timeout),
-        ("http_config.write_timeout", &mut limits.write_timeout),
-        ("http_config.idle_timeout", &mut limits.idle_timeout),
-    ] {
-        let given = layer.number(key).filter(|given| given.value != 0);
-        *timeout = out.or(duration(given, *timeout, Duration::ZERO), *timeout);
-    }
-    limits
-}
-
 #[cfg(test)]
 mod tests {
-    use curia_config::AgentConfig;
+    use std::time::Duration;
+
+    use curia_config::{AgentConfig, http_limits::HttpLimits};
 
     use super::*;
 

@@ -6,40 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(super) use curia_config::setting::Sourced;
+use curia_config::{
+    keys::{KEYS, Kind, find},
+    setting::{Scalar, Scalars},
+};
 use curia_syntax::{durations::parse_duration, hcl::Node, suggest::nearest};
 use serde_json::{Map, Value};
 
-use super::{
-    ConfigError,
-    keys::{KEYS, Kind, find},
-    secrets,
-    tree::Tree,
-    warnings::Warnings,
-};
-
-/// A value and where it came from: `-bind`, `curia.json: bind_addr`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Sourced<T> {
-    pub(super) value: T,
-    pub(super) origin: String,
-}
-
-impl<T> Sourced<T> {
-    pub(super) fn new(value: T, origin: &str) -> Self {
-        Self {
-            value,
-            origin: origin.to_string(),
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum Scalar {
-    Flag(bool),
-    /// A number, or nanoseconds.
-    Number(i64),
-    Text(String),
-}
+use super::{ConfigError, secrets, tree::Tree, warnings::Warnings};
 
 /// What was said so far.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +25,7 @@ pub(super) struct Layer {
     pub(super) has_key_source: bool,
     /// The files and directories that were named.
     pub(super) paths: Vec<std::path::PathBuf>,
-    pub(super) scalars: BTreeMap<&'static str, Sourced<Scalar>>,
+    pub(super) scalars: Scalars,
     texts: BTreeMap<&'static str, Vec<Sourced<String>>>,
     maps: BTreeMap<&'static str, BTreeMap<String, Sourced<String>>>,
     /// Definitions of services, unread.
@@ -544,7 +519,7 @@ mod tests {
 
     #[test]
     fn every_old_name_means_its_new_one_and_is_warned_of_once() {
-        for (key, kind) in KEYS {
+        for (key, kind) in KEYS.iter() {
             let Kind::Old(new) = kind else { continue };
             let kind = find(new).unwrap().1;
             let value = match kind {
@@ -597,5 +572,14 @@ mod tests {
                 "0.json: servr: unknown key (did you mean server?)",
             ]
         );
+    }
+
+    #[test]
+    fn a_value_of_the_wrong_type_is_an_error_for_every_key_that_is_read() {
+        for key in super::super::keys_read() {
+            let line = ["curia", "agent", "-dev", &format!("-set={key}=[7]")];
+            let error = crate::parse_agent(line.map(Into::into)).expect_err(key).0;
+            assert!(error.contains(key), "{key}: {error}");
+        }
     }
 }

@@ -4,19 +4,18 @@ use std::{collections::BTreeMap, time::Duration};
 
 use curia_config::{
     AgentConfig, BootstrapMode, DataDir, Leave, MembershipOptions, acl::DefaultPolicy,
+    setting::at_least,
 };
-use curia_membership::clients::RECONNECT_TIMEOUT_KEY;
+use curia_membership::clients::{FAILED_AFTER_MIN, RECONNECT_TIMEOUT_KEY};
 use curia_state::metadata::META_PAIRS_MAX;
 
 use super::{
     ConfigError,
     addresses::to_join,
+    check::checked,
     definitions::Findings,
     layer::{Layer, Sourced},
 };
-
-/// Shortest `reconnect_timeout`: the silence after which a server counts as failed.
-const RECONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// Keys that only a server acts on. Fleets share files between servers and clients, so they are no errors.
 const SERVER_NUMBERS: [&str; 8] = [
@@ -90,7 +89,6 @@ pub(super) fn membership(
             given.map(|number| format!("{}: has no effect on a client agent", number.origin)),
         );
     }
-    let read_replica = layer.is_on("read_replica");
     if let Some(Sourced {
         value: true,
         origin,
@@ -115,26 +113,21 @@ pub(super) fn membership(
         _ => Leave::Never,
     };
     MembershipOptions {
-        read_replica,
         leave_on_terminate: leave(layer.flag("leave_on_terminate").map(|flag| flag.value)),
         leave_on_interrupt: leave(
             layer
                 .flag("skip_leave_on_interrupt")
                 .map(|skip| !skip.value),
         ),
-        rejoin_after_leave: layer.flag("rejoin_after_leave").map(|it| it.value),
-        reconnect_timeout: reconnect_timeout(layer, out),
-        client_failure_timeout: None,
+        client_failure_timeout: out.or(client_failure_timeout(layer), None),
+        ..out.read(layer)
     }
 }
 
 /// At least a second more than a client that is alive may be silent: a heartbeat's interval and its timeout.
-pub(super) fn client_failure_timeout(layer: &Layer) -> Result<Option<Duration>, ConfigError> {
-    let least = curia_membership::clients::FAILED_AFTER_MIN;
+fn client_failure_timeout(layer: &Layer) -> Result<Option<Duration>, ConfigError> {
     let given = layer.number("client_failure_timeout");
-    given
-        .map(|given| super::check::duration(Some(given), least, least))
-        .transpose()
+    checked(given, |nanos| at_least(nanos, FAILED_AFTER_MIN))
 }
 
 /// Adds a client's own reconnect timeout to the `meta` of its node. 0 leaves it to the servers, as in Consul.
@@ -165,16 +158,4 @@ pub(super) fn advertise_reconnect_timeout(
             .min(u32::MAX.into());
         meta.insert(RECONNECT_TIMEOUT_KEY.to_owned(), seconds.to_string());
     }
-}
-
-/// 0 is the default, as in Consul.
-fn reconnect_timeout(layer: &Layer, out: &mut Findings) -> Duration {
-    let default = MembershipOptions::default().reconnect_timeout;
-    let given = layer
-        .number("reconnect_timeout")
-        .filter(|given| given.value != 0);
-    out.or(
-        super::check::duration(given, default, RECONNECT_TIMEOUT_MIN),
-        default,
-    )
 }

@@ -5,16 +5,15 @@
 //! sources        the files to read, their order and their format
 //!   tree           JSON and HCL as one tree, indexed by key
 //! layer          the merged values, each with its origin: later ones win, lists are appended
-//!   keys           the table of keys
 //!   secrets        secrets in files and in the environment
-//! check          defaults, and validation of the values and their combinations
+//! check          the fields that `curia_config` declares as computed, and the combinations of values
 //!   addresses      addresses to listen on and to join
 //!     templates      address templates
 //!     interfaces     this machine's addresses
 //!   by_ip_version  advertise_addr_ipv6, …
-//!   http_options   the dashboard's path, and the names, header limit and timeouts of HTTP
+//!   http_options   the names and the header limit of HTTP
 //!   membership     read_replica, leave_on_terminate, …
-//!   options        acl, autopilot, telemetry, …
+//!   options        acl, telemetry, …
 //!   tokens         the text of ACL tokens
 //!   dns            the DNS interface
 //!   security       tls, server_port_tls, insecure
@@ -49,7 +48,6 @@ mod host;
 mod http_options;
 pub(crate) mod interfaces;
 mod join_programs;
-mod keys;
 mod last_start;
 mod layer;
 mod membership;
@@ -74,11 +72,13 @@ use std::path::{Path, PathBuf};
 
 pub(crate) use check::Purpose;
 use check::check;
-use curia_config::AgentConfig;
+use curia_config::{
+    AgentConfig,
+    keys::{KEYS, Kind},
+};
 use curia_definitions::registration::ServiceDefinition;
 use definitions::{Findings, definitions};
 use flags::{AgentFlags, FOREIGN_FLAGS};
-use keys::{KEYS, Kind};
 use layer::Layer;
 use sources::Format;
 pub(crate) use sources::Named;
@@ -301,10 +301,4 @@ pub(crate) fn keys_read() -> impl Iterator<Item = &'static str> {
     KEYS.iter()
         .filter(move |(_, kind)| is_read(kind))
         .map(|(key, _)| *key)
-}
-
-/// Whether the table has this key.
-#[cfg(test)]
-pub(crate) fn is_key(key: &str) -> bool {
-    keys::find(key).is_some()
 }

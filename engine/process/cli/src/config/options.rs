@@ -1,13 +1,13 @@
-//! Validates `acl`, `autopilot`, `telemetry`, `http_config`, and the check output and log file settings.
+//! Validates `acl`, `telemetry`, `http_config`, and the check output and log file settings.
 
 use std::{path::PathBuf, time::Duration};
 
 use curia_cluster::identity::IDENTITY_FILE;
 use curia_config::{
     AgentConfig, DataDir,
-    acl::{AclOptions, AclTokens, DefaultPolicy, DownPolicy, MODE_FILE, Secret},
+    acl::{AclOptions, MODE_FILE},
     http_rules::{HttpRules, Network},
-    options::{AutopilotOptions, LogFileOptions, OutputOptions, TelemetryOptions},
+    options::{LogFileOptions, OutputOptions, TelemetryOptions},
 };
 use curia_registry::local::OUTPUT_BYTES_MAX;
 use http::{HeaderName, HeaderValue};
@@ -30,13 +30,6 @@ const HEADERS_RESERVED: [&str; 5] = [
 ];
 
 pub(super) fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
-    let default = AclOptions::default();
-    let ttl = |key, default, out: &mut Findings| {
-        out.or(
-            duration(layer.number(key), default, Duration::ZERO),
-            default,
-        )
-    };
     // As in Consul: the old key switches access control on, unless the new one says no.
     let enabled = match layer.flag("acl.enabled") {
         Some(enabled) => enabled.value,
@@ -55,42 +48,8 @@ pub(super) fn acl(layer: &Layer, out: &mut Findings) -> AclOptions {
     }
     AclOptions {
         enabled,
-        default_policy: out.or(default_policy(layer), default.default_policy),
-        down_policy: out.or(down_policy(layer), default.down_policy),
-        token_ttl: ttl("acl.token_ttl", default.token_ttl, out),
-        enable_key_list_policy: layer.is_on("acl.enable_key_list_policy"),
-        enable_token_persistence: layer.is_on("acl.enable_token_persistence"),
-        tokens: AclTokens {
-            initial_management: secret(layer, "acl.tokens.initial_management"),
-            agent: secret(layer, "acl.tokens.agent"),
-            agent_recovery: secret(layer, "acl.tokens.agent_recovery"),
-            default: secret(layer, "acl.tokens.default"),
-            dns: secret(layer, "acl.tokens.dns"),
-            replication: secret(layer, "acl.tokens.replication"),
-            config_file_service_registration: secret(
-                layer,
-                "acl.tokens.config_file_service_registration",
-            ),
-        },
-    }
-}
-
-pub(super) fn secret(layer: &Layer, key: &'static str) -> Option<Secret> {
-    let text = layer.text(key).filter(|text| !text.value.is_empty())?;
-    Some(Secret::new(text.value.to_string()))
-}
-
-fn default_policy(layer: &Layer) -> Result<DefaultPolicy, ConfigError> {
-    match layer.text("acl.default_policy") {
-        None => Ok(DefaultPolicy::default()),
-        Some(Sourced { value, origin }) => match value {
-            "allow" => Ok(DefaultPolicy::Allow),
-            // As in Consul, an empty value denies.
-            "deny" | "" => Ok(DefaultPolicy::Deny),
-            _ => err(format!(
-                "{origin}: {value:?} is not known: use allow or deny"
-            )),
-        },
+        tokens: out.read(layer),
+        ..out.read(layer)
     }
 }
 
@@ -110,63 +69,7 @@ pub(super) fn check_default_policy(layer: &Layer, config: &AgentConfig) -> Resul
     Ok(())
 }
 
-fn down_policy(layer: &Layer) -> Result<DownPolicy, ConfigError> {
-    match layer.nonempty_text("acl.down_policy") {
-        None => Ok(DownPolicy::default()),
-        Some(Sourced { value, origin }) => match value {
-            "allow" => Ok(DownPolicy::Allow),
-            "deny" => Ok(DownPolicy::Deny),
-            "extend-cache" => Ok(DownPolicy::ExtendCache),
-            "async-cache" => Ok(DownPolicy::AsyncCache),
-            _ => err(format!(
-                "{origin}: {value:?} is not known: use allow, deny, extend-cache or async-cache"
-            )),
-        },
-    }
-}
-
-pub(super) fn autopilot(layer: &Layer, out: &mut Findings) -> AutopilotOptions {
-    let default = AutopilotOptions::default();
-    let time = |key, default, out: &mut Findings| {
-        out.or(
-            duration(layer.number(key), default, Duration::ZERO),
-            default,
-        )
-    };
-    let whole =
-        |key, out: &mut Findings| out.or(range(layer.number(key), 0, i64::from(u32::MAX)), None);
-    let tag = |key| layer.text(key).map_or("", |tag| tag.value).to_owned();
-    AutopilotOptions {
-        cleanup_dead_servers: layer
-            .flag("autopilot.cleanup_dead_servers")
-            .map_or(default.cleanup_dead_servers, |flag| flag.value),
-        last_contact_threshold: time(
-            "autopilot.last_contact_threshold",
-            default.last_contact_threshold,
-            out,
-        ),
-        max_trailing_logs: whole("autopilot.max_trailing_logs", out)
-            .map_or(default.max_trailing_logs, |logs| logs as u64),
-        min_quorum: whole("autopilot.min_quorum", out)
-            .map_or(default.min_quorum, |servers| servers as u32),
-        server_stabilization_time: time(
-            "autopilot.server_stabilization_time",
-            default.server_stabilization_time,
-            out,
-        ),
-        redundancy_zone_tag: tag("autopilot.redundancy_zone_tag"),
-        disable_upgrade_migration: layer.is_on("autopilot.disable_upgrade_migration"),
-        upgrade_version_tag: tag("autopilot.upgrade_version_tag"),
-    }
-}
-
 pub(super) fn outputs(layer: &Layer, out: &mut Findings) -> OutputOptions {
-    let default = OutputOptions::default();
-    let update_interval = duration(
-        layer.number("check_update_interval"),
-        default.update_interval,
-        Duration::ZERO,
-    );
     let given = layer.number("check_output_max_size");
     if let Some(Sourced { value, origin }) = &given
         && *value > OUTPUT_BYTES_MAX as i64
@@ -177,10 +80,9 @@ pub(super) fn outputs(layer: &Layer, out: &mut Findings) -> OutputOptions {
     }
     let bytes_max = out.or(range(given, 1, i64::MAX), None);
     OutputOptions {
-        update_interval: out.or(update_interval, default.update_interval),
         bytes_max: bytes_max.map(|bytes| OUTPUT_BYTES_MAX.min(bytes as usize)),
-        discard: layer.is_on("discard_check_output"),
         scripts: script_checks(layer),
+        ..out.read(layer)
     }
 }
 
@@ -214,7 +116,7 @@ pub(super) fn log_file(layer: &Layer, out: &mut Findings) -> Option<LogFileOptio
 }
 
 pub(super) fn telemetry(layer: &Layer, out: &mut Findings) -> TelemetryOptions {
-    let default = TelemetryOptions::default();
+    let declared = out.read(layer);
     let mut prefix_filter = Vec::new();
     for Sourced { value, origin } in layer.texts("telemetry.prefix_filter") {
         match value.split_at_checked(1) {
@@ -227,26 +129,10 @@ pub(super) fn telemetry(layer: &Layer, out: &mut Findings) -> TelemetryOptions {
             )),
         }
     }
-    let metrics_prefix = match layer.text("telemetry.metrics_prefix") {
-        Some(prefix) if !prefix.value.is_empty() => prefix.value.to_string(),
-        _ => default.metrics_prefix,
-    };
     TelemetryOptions {
-        prometheus_retention_time: out.or(
-            duration(
-                layer.number("telemetry.prometheus_retention_time"),
-                Duration::ZERO,
-                Duration::ZERO,
-            ),
-            Duration::ZERO,
-        ),
-        disable_hostname: layer.is_on("telemetry.disable_hostname"),
-        metrics_prefix,
-        filter_default: layer
-            .flag("telemetry.filter_default")
-            .is_none_or(|flag| flag.value),
         prefix_filter,
         sinks: super::sinks::statsd(layer, out),
+        ..declared
     }
 }
 
@@ -267,24 +153,13 @@ fn ui_enabled(layer: &Layer, out: &mut Findings) -> bool {
 }
 
 pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
-    let max_stale = duration(
-        layer.number("discovery_max_stale"),
-        Duration::ZERO,
-        Duration::ZERO,
-    );
-    let max_stale = out.or(max_stale, Duration::ZERO);
+    let declared = out.read(layer);
     let mut rules = HttpRules {
         ui: ui_enabled(layer, out),
-        ui_path: super::http_options::ui_path(layer, out),
         header_bytes_max: super::http_options::header_bytes_max(layer, out),
         allowed_hosts: super::http_options::allowed_hosts(layer, out),
         own_names: super::http_options::own_names(layer),
-        ignores_cached: layer
-            .flag("http_config.use_cache")
-            .is_some_and(|flag| !flag.value),
-        refuses_coordinates: layer.is_on("disable_coordinates"),
-        discovery_max_stale: Some(max_stale).filter(|limit| !limit.is_zero()),
-        ..HttpRules::default()
+        ..declared
     };
     for (name, Sourced { value, origin }) in layer.map("http_config.response_headers") {
         let header = HeaderName::from_bytes(name.as_bytes());
@@ -318,6 +193,10 @@ pub(super) fn http_rules(layer: &Layer, out: &mut Findings) -> HttpRules {
 
 #[cfg(test)]
 mod tests {
+    use curia_config::{
+        AutopilotOptions,
+        acl::{AclTokens, DefaultPolicy, DownPolicy},
+    };
     use serde_json::{Value, json};
 
     use super::*;
@@ -401,7 +280,7 @@ mod tests {
     fn mistakes_in_options_are_named() {
         let all = |layer: &Layer, out: &mut Findings| {
             acl(layer, out);
-            autopilot(layer, out);
+            out.read::<AutopilotOptions>(layer);
             telemetry(layer, out);
             http_rules(layer, out);
         };

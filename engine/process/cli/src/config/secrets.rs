@@ -5,12 +5,11 @@
 
 use std::{env, fs::File, io::Read, path::PathBuf};
 
+use curia_config::keys::{Kind, find};
 use curia_encoding::decode;
 use curia_runtime::inherited;
 use serde_json::Value;
 use wire::secret;
-
-use super::keys::{Kind, find};
 
 /// Longest content of a source, bytes.
 const SOURCE_BYTES_MAX: usize = 4096;

@@ -7,6 +7,7 @@ use std::{net::SocketAddr, path::Path, time::Duration};
 
 use curia_config::{
     HttpAddress,
+    keys::find,
     security::{Insecure, SecurityOptions, Step, StoredKey},
 };
 use curia_tls::{
@@ -22,7 +23,6 @@ use super::{
     addresses::https_addresses,
     check::err,
     definitions::Findings,
-    keys::find,
     layer::{Layer, Sourced},
     warnings::Warnings,
 };

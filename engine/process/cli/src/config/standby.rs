@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use curia_config::{AgentConfig, DataDir, HttpAddress, standby::StandbyOptions};
+use curia_config::{AgentConfig, DataDir, HttpAddress, acl::Secret, standby::StandbyOptions};
 
-use super::{ConfigError, layer::Layer, options::secret};
+use super::{ConfigError, layer::Layer};
 
 const HTTP: &str = "standby.consul_http_addr";
 const DNS: &str = "standby.consul_dns_addr";
@@ -59,7 +59,7 @@ pub(super) fn standby(
         http,
         dns,
         data_dir: data_dir.value.into(),
-        token: secret(layer, TOKEN),
+        token: (layer.nonempty_text(TOKEN)).map(|token| Secret::new(token.value.to_owned())),
     }))
 }
 

@@ -1,10 +1,12 @@
 //! Decides whether a key of Consul that curia lacks asks for something that this agent would miss.
 
-use curia_config::AgentConfig;
+use curia_config::{
+    AgentConfig,
+    keys::{Kind, Missing, find},
+};
 use serde_json::Value;
 
 use super::{
-    keys::{Kind, Missing, find},
     layer::{Layer, Sourced, off},
     warnings::Warnings,
 };
@@ -79,5 +81,41 @@ fn remedy(missing: Missing) -> &'static str {
         }
         Missing::UnprintablePaths => ": add ?unprintable to such requests, and remove the key",
         Missing::MetricsSink => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use curia_config::keys::KEYS;
+
+    use super::*;
+
+    /// The settings that `curia status` reports at a server with this key.
+    fn reported(key: &str, value: &str) -> Vec<String> {
+        let line = ["curia", "agent", "-dev", &format!("-set={key}={value}")];
+        crate::parse_agent(line.map(Into::into))
+            .unwrap()
+            .ignored_settings
+    }
+
+    #[test]
+    fn each_key_without_effect_is_reported_unless_it_is_harmless() {
+        for (key, kind) in KEYS.iter() {
+            match kind {
+                Kind::Ignored => assert_eq!(reported(key, "7"), [""; 0], "{key}"),
+                Kind::Unsupported(Missing::HostNodeId | Missing::RemoteExec) => {
+                    assert_eq!(reported(key, "false"), [*key]);
+                    assert_eq!(reported(key, "true"), [""; 0], "{key}");
+                }
+                Kind::Unsupported(Missing::CheckServerName) => {
+                    assert_eq!(reported(key, "a"), [""; 0], "{key}");
+                }
+                Kind::Unsupported(_) => {
+                    assert_eq!(reported(key, "7"), [*key]);
+                    assert_eq!(reported(key, "false"), [""; 0], "{key}");
+                }
+                _ => {}
+            }
+        }
     }
 }

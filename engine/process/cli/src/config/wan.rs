@@ -1,22 +1,16 @@
 //! Validates the keys for federation with other datacenters.
 
-use std::time::Duration;
-
 use curia_config::wan::WanOptions;
 
 use super::{
     addresses::addresses_to_join,
-    check::duration,
     definitions::Findings,
     layer::{Layer, Sourced},
 };
 
-/// Shortest `reconnect_timeout_wan`. A shorter one would forget servers during their restart.
-const RECONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
-
 /// Reads the options. An address without a port gets `server_port`, as in `retry_join`.
 pub(super) fn wan(layer: &Layer, server_port: u16, out: &mut Findings) -> WanOptions {
-    let mut wan = WanOptions::default();
+    let mut wan: WanOptions = out.read(layer);
     if let Some(Sourced { value, origin }) = layer.number("ports.serf_wan") {
         wan.enabled = value >= 0;
         wan.port = u16::try_from(value)
@@ -42,15 +36,6 @@ pub(super) fn wan(layer: &Layer, server_port: u16, out: &mut Findings) -> WanOpt
     }
     wan.retry_join.sort();
     wan.retry_join.dedup();
-    // 0 is the default, as in Consul.
-    let mut time = |key, least, default| {
-        let given = layer.number(key).filter(|given| given.value != 0);
-        out.or(duration(given, default, least), default)
-    };
-    let least = Duration::from_millis(1);
-    wan.retry_interval = time("retry_interval_wan", least, wan.retry_interval);
-    let least = RECONNECT_TIMEOUT_MIN;
-    wan.reconnect_timeout = time("reconnect_timeout_wan", least, wan.reconnect_timeout);
     if let Some(Sourced {
         value: false,
         origin,
