@@ -20,8 +20,8 @@ pub const KEY_FILE: &str = "cluster.key";
 pub const FORMER_KEY_PREFIX: &str = "cluster.key.former-";
 /// The file in the data directory with the [`Issuer`] of the last start or reload.
 pub const ISSUER_FILE: &str = "server-port-issuer";
-/// The empty file in the data directory that records that the agent has run with a cluster key. Release 0.9 then
-/// refuses to start without one.
+/// The empty file in the data directory that records that the agent has run with a cluster key. It keeps an
+/// agent from losing its key unnoticed where there is no [`STEPS_FILE`], as in a directory of release 0.9.
 pub const KEY_MARKER_FILE: &str = "had-cluster-key";
 /// The file in the data directory with the [`Steps`] of the last start.
 pub const STEPS_FILE: &str = "server-port";
@@ -92,8 +92,6 @@ pub struct SecurityOptions {
     pub settings: Settings,
     /// What belongs into [`KEY_FILE`].
     pub stored_key: StoredKey,
-    /// `server_port_tls`.
-    pub step: Option<Step>,
     /// `insecure`.
     pub insecure: Insecure,
 }
@@ -110,8 +108,6 @@ impl SecurityOptions {
         if self.settings.has_keys_of(&new.settings) {
             self.stored_key.clone_from(&new.stored_key);
         }
-        // Naming the step that is in force changes nothing.
-        self.step = new.step;
         // The names in certificates follow `domain`, which is no protection.
         let mut in_same_domain = new.clone();
         (in_same_domain.settings.domain).clone_from(&self.settings.domain);

@@ -11,10 +11,12 @@ use std::{
 };
 
 use curia_config::{
-    AgentConfig, BootstrapMode, DATACENTER_DEFAULT, DataDir, EXECUTORS_MAX, LogOptions,
-    SERVER_PORT,
+    AgentConfig, BootstrapMode, DATACENTER_DEFAULT, DataDir, EXECUTORS_MAX, HttpAddress,
+    LogOptions, SERVER_PORT,
     http_limits::HttpLimits,
+    http_rules::HttpRules,
     keys::KEYS,
+    security::Step,
     setting::{Section, at_least, in_range},
 };
 use curia_membership::hold;
@@ -34,9 +36,11 @@ use super::{
     },
     definitions::{Findings, check_meta, definitions},
     entries::entries,
+    last_start::LastStart,
     layer::{Layer, Sourced},
     membership::{check_client, is_client, membership, missing_agent_token},
     options::{acl, http_rules, log_file, outputs, telemetry},
+    protection::Protection,
     scripts::check_scripts,
     security::security,
     server_port,
@@ -93,14 +97,25 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
         errors: std::mem::take(&mut layer.errors),
         warnings: std::mem::take(&mut layer.warnings),
     };
-    let mut config = complete(&layer, purpose, &mut out);
-    super::cluster_key::apply(&layer, purpose, &mut config, &mut out);
-    config.security.settings.dials_only_loopback = server_port::dials_only_loopback(&config);
-    config.standby = out.or(super::standby::standby(&layer, &config), None);
-    let depths = super::depths::depths(&layer, &config, &mut out);
-    config.shard_depths = out.or(depths, Depths::NONE);
-    config.http_rules.wildcard_ports = wildcard_ports(&config);
-    config.http_rules.own_domains = config.dns.domains.clone();
+    let (stated, step) = stated(&layer, purpose, &mut out);
+    let last = LastStart::read(&stated);
+    let keys = super::cluster_key::keys(&layer, purpose, &stated, &last, &mut out);
+    let protection = Protection::decide(&stated.security, step, keys).map_err(ConfigError);
+    let protection = out.or(protection, Protection::LoopbackOnly);
+    let security = protection.options(&stated).map_err(ConfigError);
+    let security = out.or(security, Default::default());
+    let standby = out.or(super::standby::standby(&layer, &stated), None);
+    let depths = super::depths::depths(&layer, &stated, &mut out);
+    let config = AgentConfig {
+        security,
+        standby,
+        shard_depths: out.or(depths, Depths::NONE),
+        http_rules: HttpRules {
+            own_domains: stated.dns.domains.clone(),
+            ..stated.http_rules
+        },
+        ..stated
+    };
     check_scripts(&config, &mut out);
     out.or(super::options::check_default_policy(&layer, &config), ());
     super::tokens::examine(&layer, config.acl.enabled, &mut out);
@@ -108,10 +123,12 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
     super::unsupported::examine(&layer, &config, &mut out.warnings);
     // After another error, the key may only be unread.
     if out.errors.is_empty() {
-        out.or(server_port::check_issuer(&config).map_err(ConfigError), ());
+        let trusted = server_port::check_issuer(&config, &protection, &last);
+        out.or(trusted.map_err(ConfigError), ());
     }
     if purpose != Purpose::Reload && out.errors.is_empty() {
-        out.or(server_port::check(&layer, &config).map_err(ConfigError), ());
+        let protected = server_port::check(&layer, &config, &protection, &last);
+        out.or(protected.map_err(ConfigError), ());
         out.or(super::host::check_durable(&config), ());
     }
     match out.errors.is_empty() {
@@ -124,7 +141,8 @@ pub(super) fn check(mut layer: Layer, purpose: Purpose) -> Result<AgentConfig, V
     }
 }
 
-fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig {
+/// The configuration without the fields that depend on the rest of it, and `server_port_tls`.
+fn stated(layer: &Layer, purpose: Purpose, out: &mut Findings) -> (AgentConfig, Option<Step>) {
     let dev = layer.dev;
     // What kind of server it is decides what else it needs: without that, no more is said.
     // Nor is a key missed that may be in a file, or have a value, that could not be read.
@@ -153,7 +171,7 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     out.or(check_overlap(server_bind, &http_addresses), ());
     let datacenter = out.or(datacenter(layer), DATACENTER_DEFAULT.into());
     let server_of = (!is_client(layer)).then_some(&*datacenter);
-    let security = security(layer, server_of, &http_addresses, out);
+    let (security, step) = security(layer, server_of, &http_addresses, out);
     let audit = super::audit::audit(layer, out);
     let https = &security.https_addresses;
     out.or(check_https_port(server_bind, &http_addresses, https), ());
@@ -191,7 +209,8 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
     let gossip_port = out.or(gossip_port(layer), None);
     let node_name = node_name(layer, &mut out.warnings);
     let declared: AgentConfig = out.read(layer);
-    AgentConfig {
+    let wildcard_ports = wildcard_ports(&http_addresses, https);
+    let config = AgentConfig {
         dev,
         is_client: is_client(layer),
         membership,
@@ -226,7 +245,10 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         io_backend: out.or(super::host::io_backend(layer), Default::default()),
         raft: out.read(layer),
         http: limits(layer, out),
-        http_rules: http_rules(layer, out),
+        http_rules: HttpRules {
+            wildcard_ports,
+            ..http_rules(layer, out)
+        },
         dns: super::dns::dns(layer, out),
         dns_chosen: layer.number("ports.dns").is_some()
             || layer.nonempty_text("addresses.dns").is_some(),
@@ -245,19 +267,17 @@ fn complete(layer: &Layer, purpose: Purpose, out: &mut Findings) -> AgentConfig 
         watched_paths: watched_paths(layer),
         log_file: log_file(layer, out),
         ..declared
-    }
+    };
+    (config, step)
 }
 
 /// The ports of HTTP and HTTPS that are bound to every address.
-fn wildcard_ports(config: &AgentConfig) -> Vec<u16> {
-    let plain = config
-        .http_addresses
-        .iter()
-        .filter_map(|address| match address {
-            curia_config::HttpAddress::Tcp(address) => Some(address),
-            curia_config::HttpAddress::Unix(_) => None,
-        });
-    let all = plain.chain(&config.security.https_addresses);
+fn wildcard_ports(http: &[HttpAddress], https: &[SocketAddr]) -> Vec<u16> {
+    let plain = http.iter().filter_map(|address| match address {
+        HttpAddress::Tcp(address) => Some(address),
+        HttpAddress::Unix(_) => None,
+    });
+    let all = plain.chain(https);
     all.filter(|address| address.ip().is_unspecified())
         .map(SocketAddr::port)
         .collect()

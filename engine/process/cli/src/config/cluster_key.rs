@@ -1,4 +1,4 @@
-//! Finds an agent's cluster key, and applies it to the server port.
+//! Finds an agent's cluster key, and the further keys that it accepts.
 //!
 //! The key is the first of `encrypt`, `CURIA_CLUSTER_KEY` and the file `cluster.key` in the data directory. An empty
 //! value counts as absent, because an unset variable gives one.
@@ -8,7 +8,7 @@ use std::{env, fs, io, path::Path, sync::LazyLock};
 use curia_config::{
     AgentConfig, DataDir,
     acl::Secret,
-    security::{KEY_FILE, KEY_VARIABLE, Step, StoredKey},
+    security::{KEY_FILE, KEY_VARIABLE, StoredKey},
 };
 use curia_runtime::inherited;
 use curia_tls::{KeySettings, cluster_key::ClusterKey, derived::Key};
@@ -16,6 +16,7 @@ use curia_tls::{KeySettings, cluster_key::ClusterKey, derived::Key};
 use super::{
     check::Purpose,
     definitions::Findings,
+    last_start::LastStart,
     layer::{Layer, Sourced},
     secrets::secret_in,
     server_port,
@@ -24,14 +25,36 @@ use super::{
 /// The key of a lone server that has none. It is the same at each reload, also where no data directory keeps it.
 static GENERATED: LazyLock<String> = LazyLock::new(ClusterKey::generate);
 
-/// Completes `config.security`, which has the TLS files so far.
-pub(super) fn apply(layer: &Layer, purpose: Purpose, config: &mut AgentConfig, out: &mut Findings) {
-    let found = match find(layer, purpose, config, out) {
-        Ok(found) => found,
-        Err(why) => return out.error(why),
-    };
-    let Some(Sourced { value, origin }) = found else {
-        return refuse_other_keys(layer, out);
+/// The keys of an agent that has one.
+pub(super) struct Keys {
+    pub(super) primary: Key,
+    /// `encrypt_accept`.
+    pub(super) accepted: Vec<Key>,
+    /// Where `primary` was given.
+    pub(super) origin: String,
+    pub(super) stored: StoredKey,
+    /// The settings of the challenge; `None` for a client key.
+    pub(super) proofs: Option<KeySettings>,
+}
+
+impl Keys {
+    pub(super) fn is_client_key(&self) -> bool {
+        matches!(self.primary, Key::Client(_))
+    }
+}
+
+/// The keys of an agent whose `config` has only the TLS files so far.
+pub(super) fn keys(
+    layer: &Layer,
+    purpose: Purpose,
+    config: &AgentConfig,
+    last: &LastStart,
+    out: &mut Findings,
+) -> Option<Keys> {
+    let found = find(layer, purpose, config, out).map_err(|why| out.error(why));
+    let Some(Sourced { value, origin }) = found.ok()?.or_else(|| generated(config, last)) else {
+        refuse_other_keys(layer, out);
+        return None;
     };
     let (StoredKey::Given(text) | StoredKey::Generated(text) | StoredKey::Elsewhere(text)) = &value
     else {
@@ -52,18 +75,18 @@ pub(super) fn apply(layer: &Layer, purpose: Purpose, config: &mut AgentConfig, o
     let accepted: Vec<_> = accepted
         .filter_map(|key| parse(&key.value, &key.origin))
         .collect();
-    let Some(primary) = parse(text.expose(), &origin) else {
-        return;
-    };
-    config.security.stored_key = if names_key_file(layer, config) {
-        StoredKey::Named
-    } else {
-        value
-    };
-    config.security.settings.key = proofs(layer, &primary, &accepted, config.is_client);
-    if let Err(why) = add_tls(&primary, &accepted, config) {
-        out.error(format!("{origin}: {why}"));
-    }
+    let primary = parse(text.expose(), &origin)?;
+    Some(Keys {
+        proofs: proofs(layer, &primary, &accepted, config.is_client),
+        stored: if names_key_file(layer, config) {
+            StoredKey::Named
+        } else {
+            value
+        },
+        primary,
+        accepted,
+        origin,
+    })
 }
 
 fn find(
@@ -107,10 +130,14 @@ fn find(
             }
         }
     }
-    Ok(server_port::generates_key(config).then(|| {
+    Ok(None)
+}
+
+fn generated(config: &AgentConfig, last: &LastStart) -> Option<Sourced<StoredKey>> {
+    server_port::generates_key(config, last).then(|| {
         let key = StoredKey::Generated(Secret::new(GENERATED.clone()));
         Sourced::new(key, "the generated cluster key")
-    }))
+    })
 }
 
 fn names_key_file(layer: &Layer, config: &AgentConfig) -> bool {
@@ -171,31 +198,4 @@ fn proofs(layer: &Layer, primary: &Key, accepted: &[Key], is_client: bool) -> Op
         // A server offers its peers what it requires of them.
         verify_outgoing: is_on("encrypt_verify_outgoing") || (verify_incoming && !is_client),
     })
-}
-
-/// Switches on as much TLS as the key implies beside the agent's files.
-fn add_tls(primary: &Key, accepted: &[Key], config: &mut AgentConfig) -> Result<(), String> {
-    let is_server = !config.is_client;
-    let is_client_key = matches!(primary, Key::Client(_));
-    let security = &mut config.security;
-    let step = security.step.unwrap_or(Step::Require);
-    let settings = &mut security.settings;
-    let has_files = settings.rpc.identity.is_some() || !settings.rpc.authorities.is_empty();
-    if has_files && is_client_key {
-        return Err("a client key brings its own certificates, so it excludes TLS files for the server port: \
-                    move ca_file, cert_file and key_file to tls.https, or use the cluster key itself".to_owned());
-    }
-    if security.insecure.server_port && !is_client_key {
-        return Ok(());
-    }
-    if has_files {
-        settings.refuses_anonymous = is_server && step == Step::Require && settings.requires_key();
-        return Ok(());
-    }
-    let server_of = is_server.then_some(config.datacenter.as_str());
-    settings.derive_certificates(primary, accepted, server_of)?;
-    // The certificate is all that a client key has to show.
-    settings.verify_outgoing = step >= Step::Dial || is_client_key;
-    settings.rpc.verify_incoming = is_server && step == Step::Require;
-    Ok(())
 }

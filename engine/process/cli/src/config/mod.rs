@@ -18,6 +18,7 @@
 //!   dns            the DNS interface
 //!   security       tls, server_port_tls, insecure
 //!   cluster_key    encrypt, and the other sources of the key
+//!   protection     what protects the server port
 //!   server_port    whether the agent may start with that protection
 //!     last_start     what the data directory records
 //!   audit          the audit log
@@ -53,6 +54,7 @@ mod layer;
 mod membership;
 mod options;
 pub(crate) mod overrides;
+mod protection;
 mod scripts;
 mod secrets;
 mod security;

@@ -190,13 +190,15 @@ impl<'a> Section<'a> {
     }
 }
 
-/// Reads the options. `server_of` is a server's datacenter, and `None` for a client agent.
+/// Reads the options as far as they do not depend on the cluster key, and `server_port_tls`.
+///
+/// `server_of` is a server's datacenter, and `None` for a client agent.
 pub(super) fn security(
     layer: &Layer,
     server_of: Option<&str>,
     http: &[HttpAddress],
     out: &mut Findings,
-) -> SecurityOptions {
+) -> (SecurityOptions, Option<Step>) {
     let rpc = Section::rpc(layer);
     let https = Section {
         layer,
@@ -242,13 +244,13 @@ pub(super) fn security(
     extend_once(&mut out.errors, found.errors);
     extend_once(&mut out.warnings.texts, found.warnings.texts);
     out.warnings.ignored.extend(found.warnings.ignored);
-    SecurityOptions {
+    let options = SecurityOptions {
         https_addresses,
         settings,
         stored_key: StoredKey::None,
-        step,
         insecure,
-    }
+    };
+    (options, step)
 }
 
 /// `server_port_tls`.

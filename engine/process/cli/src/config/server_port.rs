@@ -21,6 +21,7 @@ use curia_tls::verify::{has_name, server_name};
 use super::{
     last_start::LastStart,
     layer::Layer,
+    protection::Protection,
     security::{ONLY_FOR_HTTPS, explicit_tls_step, is_server_name_implied},
 };
 
@@ -28,37 +29,27 @@ const OPT_OUT: &str =
     "On a network that is protected by other means, set insecure { server_port = true } instead.";
 
 /// Whether a server without a key generates one.
-pub(super) fn generates_key(config: &AgentConfig) -> bool {
-    if config.security.insecure.server_port || !config.has_open_server_port() {
-        return false;
-    }
-    let last = LastStart::read(config);
-    reason_to_protect(config, &last).is_some() && is_lone(config, &last)
-}
-
-/// Whether the agent dials in plain text, and has no leave to do so.
-pub(super) fn dials_only_loopback(config: &AgentConfig) -> bool {
-    let security = &config.security;
-    !security.insecure.server_port && !security.settings.verify_outgoing && !is_stepping(config)
-}
-
-/// Whether the operator has stated one of the steps by which a running cluster gets TLS.
-fn is_stepping(config: &AgentConfig) -> bool {
-    let security = &config.security;
-    security.step.is_some_and(|step| step < Step::Require)
-        && security.settings.tls_step() > Step::Off
+pub(super) fn generates_key(config: &AgentConfig, last: &LastStart) -> bool {
+    !config.security.insecure.server_port
+        && config.has_open_server_port()
+        && reason_to_protect(config, last).is_some()
+        && is_lone(config, last)
 }
 
 /// Refuses a start that would let strangers in, or cut the agent off from its cluster.
-pub(super) fn check(layer: &Layer, config: &AgentConfig) -> Result<(), String> {
-    if config.security.insecure.server_port {
+pub(super) fn check(
+    layer: &Layer,
+    config: &AgentConfig,
+    protection: &Protection,
+    last: &LastStart,
+) -> Result<(), String> {
+    if let Protection::Insecure { .. } = protection {
         return Ok(());
     }
-    let last = LastStart::read(config);
-    if let Some(reason) = reason_to_protect(config, &last) {
-        check_protection(config, &last, &reason)?;
+    if let Some(reason) = reason_to_protect(config, last) {
+        check_protection(config, protection, last, &reason)?;
     }
-    if is_lone(config, &last) {
+    if is_lone(config, last) {
         return Ok(());
     }
     check_server_name(layer, config)?;
@@ -78,7 +69,7 @@ pub(super) fn check(layer: &Layer, config: &AgentConfig) -> Result<(), String> {
     let change = Change {
         before,
         now,
-        stated: config.security.step,
+        stated: protection.step(),
         is_upgrade: last.steps.is_none(),
     };
     if config.is_client {
@@ -89,16 +80,19 @@ pub(super) fn check(layer: &Layer, config: &AgentConfig) -> Result<(), String> {
 }
 
 /// Refuses certificates whose CA the other agents do not trust, as far as the last start tells.
-pub(super) fn check_issuer(config: &AgentConfig) -> Result<(), String> {
-    let security = &config.security;
-    if security.insecure.server_port || security.step == Some(Step::Require) {
+pub(super) fn check_issuer(
+    config: &AgentConfig,
+    protection: &Protection,
+    last: &LastStart,
+) -> Result<(), String> {
+    if matches!(protection, Protection::Insecure { .. }) || protection.step() == Some(Step::Require)
+    {
         return Ok(());
     }
-    let last = LastStart::read(config);
     if !last.has_others || last.steps.is_none_or(|steps| steps.tls < Step::Dial) {
         return Ok(());
     }
-    let (change, remedy) = match (last.issuer, security.settings.issuer()) {
+    let (change, remedy) = match (last.issuer, config.security.settings.issuer()) {
         (Some(Issuer::Key), Some(Issuer::Files)) => (
             "has run with the certificates of its cluster key, and would now use TLS files of another CA",
             "If the files are meant for HTTPS, move ca_file, cert_file and key_file to tls.https. To change the cluster \
@@ -164,7 +158,12 @@ fn reason_to_protect(config: &AgentConfig, last: &LastStart) -> Option<String> {
         .then(|| "would connect to other machines".to_owned())
 }
 
-fn check_protection(config: &AgentConfig, last: &LastStart, reason: &str) -> Result<(), String> {
+fn check_protection(
+    config: &AgentConfig,
+    protection: &Protection,
+    last: &LastStart,
+    reason: &str,
+) -> Result<(), String> {
     let settings = &config.security.settings;
     let has_secret = settings.key.is_some() || settings.rpc.identity.is_some();
     let is_protected = if config.is_client {
@@ -174,10 +173,10 @@ fn check_protection(config: &AgentConfig, last: &LastStart, reason: &str) -> Res
         let dials_safely = settings.verify_outgoing || is_lone(config, last);
         config.has_mutual_tls() || (dials_safely && settings.refuses_anonymous)
     };
-    if is_protected || is_stepping(config) {
+    if is_protected || protection.is_stepping(settings) {
         return Ok(());
     }
-    let has_files = settings.rpc.identity.is_some() || !settings.rpc.authorities.is_empty();
+    let has_files = matches!(protection, Protection::Files { .. });
     let remedy = if has_files && settings.rpc.verify_incoming {
         format!(
             "Without ACLs that deny, auto_encrypt gives anyone a certificate. Enable them, or give all agents the \
