@@ -251,7 +251,9 @@ impl World {
                 let found = self.answering(at, &old_address);
                 let found = found.map(|other| self.servers[other].greeting());
                 let directory = &mut self.servers[at].connections.directory;
-                directory.verified(theirs, found.as_ref())
+                directory
+                    .verified(theirs, found.as_ref())
+                    .map_err(|why| why.to_string())
             }
         };
         if let Err(why) = &verdict {

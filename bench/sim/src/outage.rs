@@ -76,7 +76,11 @@ impl World {
             let failed = |why| format!("server {} cannot be recovered: {why}", place_of(server.id));
             let (mut log, found) = server.recover(&self.plan).map_err(failed)?;
             let peers = recovered(&server.peer_set_in(&found), server.id, &listed);
-            force_peer_set(&mut log, &found, &peers.map_err(failed)?);
+            force_peer_set(
+                &mut log,
+                &found,
+                &peers.map_err(|why| failed(why.to_string()))?,
+            );
             let flushed = log.flush_blocking(&server.log_disk, 0);
             flushed.map_err(|error| failed(error.to_string()))?;
             forced.clear();

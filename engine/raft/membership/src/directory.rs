@@ -26,6 +26,19 @@ use crate::{
 /// The known peer set of each shard, by shard number.
 pub type PeerSets = Vec<Option<PeerSet>>;
 
+/// The refusal of a server that has the Raft id of a running one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "server {name} at {address} has the raft id of server {running_name} at {running_address}, which is running: one data \
+     directory is a copy of the other; stop the server that runs on the copy, and give it another, empty -data-dir"
+)]
+pub struct Twin {
+    name: String,
+    address: String,
+    running_name: String,
+    running_address: String,
+}
+
 /// The decision on a greeting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
@@ -297,7 +310,7 @@ impl Directory {
             ));
         }
         if let Err(why) = floor::check_greeting(greeting) {
-            return Admission::Refuse(why);
+            return Admission::Refuse(why.to_string());
         }
         let never_recovered = PeerSet::default();
         let theirs = sets.iter().flatten().next().unwrap_or(&never_recovered);
@@ -354,14 +367,15 @@ impl Directory {
     }
 
     /// Completes an [`Admission::Verify`]. `found` is the greeting of the server at the old address, if any.
-    pub fn verified(&mut self, moved: &Greeting, found: Option<&Greeting>) -> Result<(), String> {
+    pub fn verified(&mut self, moved: &Greeting, found: Option<&Greeting>) -> Result<(), Twin> {
         let hello = &moved.hello;
         if let Some(found) = found.filter(|found| found.is_twin_of(moved)) {
-            return Err(format!(
-                "server {} at {} has the raft id of server {} at {}, which is running: one data directory \
-                 is a copy of the other; stop the server that runs on the copy, and give it another, empty -data-dir",
-                hello.name, hello.address, found.hello.name, found.hello.address
-            ));
+            return Err(Twin {
+                name: hello.name.clone(),
+                address: hello.address.clone(),
+                running_name: found.hello.name.clone(),
+                running_address: found.hello.address.clone(),
+            });
         }
         self.hints.insert(hello.raft_id, hello.address.clone());
         // The server may have been removed while its old address was asked.

@@ -316,18 +316,23 @@ impl EventLog {
     }
 
     /// Decodes a log.
-    pub fn decode(json: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(json).map_err(|error| error.to_string())
+    pub fn decode(json: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice(json)
     }
 }
 
+/// A stored log has this format, which is not ours.
+#[derive(Debug, thiserror::Error)]
+#[error("its version {0} is unknown")]
+pub struct UnknownVersion(u32);
+
 /// Events that this build does not understand, such as those of a later release, are left out.
 impl TryFrom<Encoded<Vec<Value>>> for EventLog {
-    type Error = String;
+    type Error = UnknownVersion;
 
-    fn try_from(encoded: Encoded<Vec<Value>>) -> Result<Self, String> {
+    fn try_from(encoded: Encoded<Vec<Value>>) -> Result<Self, UnknownVersion> {
         if encoded.version != FORMAT_VERSION {
-            return Err(format!("its version {} is unknown", encoded.version));
+            return Err(UnknownVersion(encoded.version));
         }
         let events = encoded.events.into_iter();
         let events = events.filter_map(|it| serde_json::from_value(it).ok());
@@ -444,7 +449,7 @@ mod tests {
         }
         assert_eq!(log.events.len(), 1 + EVENTS_PER_KIND_MAX);
         assert_eq!(log.events[0].what.text(), "a");
-        assert_eq!(EventLog::decode(&log.encode()), Ok(log));
+        assert_eq!(EventLog::decode(&log.encode()).unwrap(), log);
     }
 
     #[test]

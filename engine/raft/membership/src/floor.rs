@@ -13,16 +13,27 @@ const LEVEL: u32 = 10;
 /// The length of the shortest version, bytes. So much of any version decides [`check_version`].
 pub const VERSION_BYTES_MIN: usize = "1.0.0".len();
 
+/// The refusal of an agent below the floor.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{who} {cause}, and is too old for this agent; upgrade to {}.{} first", RELEASE.0, RELEASE.1)]
+pub struct TooOld {
+    who: String,
+    cause: String,
+}
+
 /// Refuses the agent `who` unless its `version` is that of the oldest peer, or a later one.
 ///
 /// # Errors
 /// The refusal, with the remedy.
-pub fn check_version(who: &str, version: &str) -> Result<(), String> {
+pub fn check_version(who: &str, version: &str) -> Result<(), TooOld> {
     let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
     match numbers.next().flatten().zip(numbers.next().flatten()) {
         Some(release) if release >= RELEASE => Ok(()),
-        Some((major, minor)) => Err(refusal(who, &format!("runs curia {major}.{minor}"))),
-        None => Err(refusal(who, "does not name its version of curia")),
+        Some((major, minor)) => Err(refusal(who, format!("runs curia {major}.{minor}"))),
+        None => Err(refusal(
+            who,
+            "does not name its version of curia".to_owned(),
+        )),
     }
 }
 
@@ -30,19 +41,19 @@ pub fn check_version(who: &str, version: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The refusal, with the remedy.
-pub fn check_greeting(greeting: &Greeting) -> Result<(), String> {
+pub fn check_greeting(greeting: &Greeting) -> Result<(), TooOld> {
     let level = greeting.feature_level();
     if level >= LEVEL {
         return Ok(());
     }
     let hello = &greeting.hello;
     let who = format!("server {} at {}", hello.name, hello.address);
-    Err(refusal(&who, &format!("knows only feature level {level}")))
+    Err(refusal(&who, format!("knows only feature level {level}")))
 }
 
-fn refusal(who: &str, cause: &str) -> String {
-    let (major, minor) = RELEASE;
-    format!("{who} {cause}, and is too old for this agent; upgrade to {major}.{minor} first")
+fn refusal(who: &str, cause: String) -> TooOld {
+    let who = who.to_owned();
+    TooOld { who, cause }
 }
 
 #[cfg(test)]
@@ -66,7 +77,7 @@ mod tests {
         ] {
             let start = version.get(..VERSION_BYTES_MIN).unwrap_or(version);
             for text in [version, start] {
-                let refusal = check_version("a", text).err();
+                let refusal = check_version("a", text).err().map(|why| why.to_string());
                 assert_eq!(refusal.is_none(), is_accepted, "{text}");
                 assert!(refusal.is_none_or(|why| why.ends_with("upgrade to 0.10 first")));
             }

@@ -44,7 +44,7 @@ mod view;
 pub mod wan;
 
 pub use change::{Change, MembershipStep, describe_changes};
-pub use directory::{Admission, Directory, PeerSets};
+pub use directory::{Admission, Directory, PeerSets, Twin};
 pub use messages::{
     AgentToken, CertificateRequest, Details, Disk, Greeting, LinkDetails, Memory, Profile, Report,
 };

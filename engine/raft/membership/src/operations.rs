@@ -26,6 +26,21 @@ pub enum Decision {
     First(MembershipStep),
 }
 
+/// Why an operation has no server to act on.
+#[derive(Debug, thiserror::Error)]
+enum Impossible {
+    #[error("{0} was not found in the Raft configuration")]
+    NotFound(Selector),
+    #[error(
+        "cannot transfer leadership: no other voter is available; see `curia operator autopilot state`"
+    )]
+    NoOtherVoter,
+    #[error("cannot transfer leadership to {0}: {1}; choose another voter")]
+    UnfitVoter(String, &'static str),
+    #[error("a shard keeps no measurements")]
+    Measurement,
+}
+
 const SHARDS_LAG: &str = "other shards have not yet followed the previous change of the peer set";
 
 /// Decides an operation. Except for `State` and `StepDown`, every server of `view` must have responded since
@@ -45,10 +60,10 @@ pub fn decide(view: &View, term: u64, operation: &Operation) -> Decision {
             latest(view, selector).map(|server| document(&may_stop(view, server)))
         }
         Operation::Report(_) | Operation::Survey(_) | Operation::Activity { .. } => {
-            Err("a shard keeps no measurements".to_owned())
+            Err(Impossible::Measurement)
         }
     };
-    decided.unwrap_or_else(Decision::Refuse)
+    decided.unwrap_or_else(|why| Decision::Refuse(why.to_string()))
 }
 
 fn done() -> Decision {
@@ -69,13 +84,9 @@ fn matches(selector: &Selector, member: &Member) -> bool {
     }
 }
 
-fn not_found(selector: &Selector) -> String {
-    format!("{selector} was not found in the Raft configuration")
-}
-
-fn latest<'v>(view: &'v View, selector: &Selector) -> Result<&'v Server, String> {
+fn latest<'v>(view: &'v View, selector: &Selector) -> Result<&'v Server, Impossible> {
     let found = (view.servers.iter()).rfind(|it| matches(selector, &it.member));
-    found.ok_or_else(|| not_found(selector))
+    found.ok_or_else(|| Impossible::NotFound(selector.clone()))
 }
 
 /// The decision for a change; `what` names it in a refusal. `last`: the change completes the operation.
@@ -140,14 +151,14 @@ fn join(view: &View, candidate: &Candidate) -> Decision {
     }
 }
 
-fn remove(view: &View, selector: &Selector) -> Result<Decision, String> {
+fn remove(view: &View, selector: &Selector) -> Result<Decision, Impossible> {
     let found = view.servers.iter();
     let found = found.filter(|it| matches(selector, &it.member));
     match found.min_by_key(|it| !it.silent) {
         Some(server) => Ok(remove_member(view, server)),
         // A server that leaves repeats its request after an unknown outcome.
         None if matches!(selector, Selector::RaftId(_)) => Ok(done()),
-        None => Err(not_found(selector)),
+        None => Err(Impossible::NotFound(selector.clone())),
     }
 }
 
@@ -191,11 +202,9 @@ fn force_leave(view: &View, name: &str, prune: bool) -> Decision {
     }
 }
 
-fn transfer(view: &View, selector: Option<&Selector>) -> Result<Decision, String> {
+fn transfer(view: &View, selector: Option<&Selector>) -> Result<Decision, Impossible> {
     let Some(selector) = selector else {
-        let to = view.next_leader().ok_or(
-            "cannot transfer leadership: no other voter is available; see `curia operator autopilot state`",
-        )?;
+        let to = view.next_leader().ok_or(Impossible::NoOtherVoter)?;
         return Ok(Decision::Last(MembershipStep::Transfer(to)));
     };
     let server = latest(view, selector)?;
@@ -209,10 +218,7 @@ fn transfer(view: &View, selector: Option<&Selector>) -> Result<Decision, String
         _ if server.stopping => "it is shutting down",
         _ => return Ok(Decision::Last(MembershipStep::Transfer(server.id()))),
     };
-    Err(format!(
-        "cannot transfer leadership to {}: {why}; choose another voter",
-        server.member.name
-    ))
+    Err(Impossible::UnfitVoter(server.member.name.clone(), why))
 }
 
 fn may_stop(view: &View, server: &Server) -> StopVerdict {

@@ -47,6 +47,11 @@ pub enum Operation {
     },
 }
 
+/// Bytes that are no operation of this build.
+#[derive(Debug, thiserror::Error)]
+#[error("unknown operation: {0}")]
+pub struct UnknownOperation(rmp_serde::decode::Error);
+
 impl Operation {
     /// Encodes the operation.
     pub fn encode(&self) -> Bytes {
@@ -54,8 +59,8 @@ impl Operation {
     }
 
     /// Decodes an operation.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        rmp_serde::from_slice(bytes).map_err(|error| format!("unknown operation: {error}"))
+    pub fn decode(bytes: &[u8]) -> Result<Self, UnknownOperation> {
+        rmp_serde::from_slice(bytes).map_err(UnknownOperation)
     }
 }
 

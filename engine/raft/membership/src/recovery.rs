@@ -11,20 +11,24 @@ use xxhash_rust::xxh64::xxh64;
 use crate::{
     Roster,
     change::depart,
-    peers_file::{Listed, PEERS_FILE},
+    peers_file::{InvalidPeers, Listed, PEERS_FILE},
 };
 
 /// The peer set that `listed` forces on the server `own`, whose newest peer set is `current`.
-pub fn recovered(current: &PeerSet, own: ServerId, listed: &[Listed]) -> Result<PeerSet, String> {
+pub fn recovered(
+    current: &PeerSet,
+    own: ServerId,
+    listed: &[Listed],
+) -> Result<PeerSet, InvalidPeers> {
     let mut members: Vec<Member> = Vec::new();
     for entry in listed {
         let member = look_up(current, own, entry)?;
         let is_twin = |it: &&Member| it.raft_id == member.raft_id || it.address == member.address;
         if let Some(twin) = members.iter().find(is_twin) {
-            return Err(format!(
+            return Err(InvalidPeers(format!(
                 "the id or address of server {} is listed twice",
                 twin.name
-            ));
+            )));
         }
         members.push(member);
     }
@@ -32,10 +36,14 @@ pub fn recovered(current: &PeerSet, own: ServerId, listed: &[Listed]) -> Result<
     let voters = members.iter().filter(|member| member.voter).count();
     if !(1..=limits::VOTERS_MAX).contains(&voters) {
         let max = limits::VOTERS_MAX;
-        return Err(format!("{voters} voters are listed; list 1 to {max}"));
+        return Err(InvalidPeers(format!(
+            "{voters} voters are listed; list 1 to {max}"
+        )));
     }
     if members.iter().all(|member| member.raft_id != own) {
-        return Err("this server is not listed; list it, or do not start it".to_owned());
+        return Err(InvalidPeers(
+            "this server is not listed; list it, or do not start it".to_owned(),
+        ));
     }
     let mut next = PeerSet {
         epoch: next_epoch(current, &members),
@@ -61,7 +69,7 @@ pub fn recovered(current: &PeerSet, own: ServerId, listed: &[Listed]) -> Result<
     Ok(next)
 }
 
-fn look_up(current: &PeerSet, own: ServerId, entry: &Listed) -> Result<Member, String> {
+fn look_up(current: &PeerSet, own: ServerId, entry: &Listed) -> Result<Member, InvalidPeers> {
     // A failed recovery may have listed too few servers, so its left-out servers can be listed again. A server
     // that has left may hold the last copy of the data.
     let departed = current.departed.iter().map(|it| &it.member);
@@ -75,14 +83,14 @@ fn look_up(current: &PeerSet, own: ServerId, entry: &Listed) -> Result<Member, S
         let known: Vec<String> = known
             .map(|member| format!("{} ({})", member.node_id, member.name))
             .collect();
-        return Err(format!(
+        return Err(InvalidPeers(format!(
             "id {:?} is not in this server's peer set, which has {}; a new server joins after the recovery",
             entry.id,
             known.join(", ")
-        ));
+        )));
     };
     let address: core::net::SocketAddr = (entry.address.parse())
-        .map_err(|_| format!("address {:?} is not IP:PORT", entry.address))?;
+        .map_err(|_| InvalidPeers(format!("address {:?} is not IP:PORT", entry.address)))?;
     Ok(Member {
         address: address.to_string(),
         voter: !entry.non_voter,
@@ -169,34 +177,43 @@ fn explain_epochs(mut sides: [Side<'_>; 2]) -> String {
     )
 }
 
+/// What a server waits for before it campaigns in a recovered set.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Awaited {
+    /// The report of the server with this name and address.
+    #[error(
+        "waiting for server {0} at {1}, which {PEERS_FILE} lists; recover it with the same list and start it"
+    )]
+    Report(String, String),
+    /// The election of this voter.
+    #[error("waiting for server {0} to lead, which has the most complete log")]
+    Leader(String),
+    /// Another recovery, because this non-voter is ahead.
+    #[error(
+        "the non-voter {0} has the most complete log; recover again, with it as a voter or without it"
+    )]
+    Recovery(String),
+}
+
 /// Whether `own` may campaign in a recovered set that no leader has confirmed. A quorum of the listed servers may
 /// lack committed entries that another listed server has, so only the most complete log of all may win. `last` is
-/// the term and index of the last entry. The error says what the server waits for.
+/// the term and index of the last entry.
 pub fn may_campaign(
     peers: &PeerSet,
     own: ServerId,
     last: (u64, u64),
     roster: &Roster,
-) -> Result<(), String> {
+) -> Result<(), Awaited> {
     let others = peers.members.iter().filter(|it| it.raft_id != own);
     let reported = others.map(|member| (roster.last_entry(member.raft_id), member));
     if let Some((_, member)) = reported.clone().find(|(theirs, _)| theirs.is_none()) {
-        return Err(format!(
-            "waiting for server {} at {}, which {PEERS_FILE} lists; recover it with the same list and start it",
-            member.name, member.address
-        ));
+        return Err(Awaited::Report(member.name.clone(), member.address.clone()));
     }
     let ahead = reported.filter(|(theirs, _)| *theirs > Some(last));
     match ahead.max_by_key(|(theirs, member)| (*theirs, member.voter)) {
         None => Ok(()),
-        Some((_, member)) if member.voter => Err(format!(
-            "waiting for server {} to lead, which has the most complete log",
-            member.name
-        )),
-        Some((_, member)) => Err(format!(
-            "the non-voter {} has the most complete log; recover again, with it as a voter or without it",
-            member.name
-        )),
+        Some((_, member)) if member.voter => Err(Awaited::Leader(member.name.clone())),
+        Some((_, member)) => Err(Awaited::Recovery(member.name.clone())),
     }
 }
 

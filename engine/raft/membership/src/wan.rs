@@ -78,19 +78,19 @@ pub struct WanServer {
 
 impl WanServer {
     /// Refuses a server that an outage recovery has parted from `member`. Its report would evict the other side.
-    pub fn check_epoch(&self, member: &Self) -> Result<(), String> {
+    pub fn check_epoch(&self, member: &Self) -> Result<(), WanRefusal> {
         let epochs = self.epoch.zip(member.epoch);
         if epochs.is_none_or(|(own, theirs)| own == theirs) {
             return Ok(());
         }
-        Err(format!(
-            "an outage recovery has parted server {} from {}, which is running; stop the one that is not to be kept",
-            self.name, member.name
+        Err(WanRefusal::OtherEpoch(
+            self.name.clone(),
+            member.name.clone(),
         ))
     }
 
     /// Refuses a server that is older than the oldest peer.
-    pub fn check_release(&self) -> Result<(), String> {
+    pub fn check_release(&self) -> Result<(), floor::TooOld> {
         let name = self.name.to_string();
         floor::check_version(&format!("server {}", name.escape_debug()), &self.version)
     }
@@ -136,6 +136,31 @@ pub struct WanMember {
     pub round_trip: Duration,
     #[serde(skip)]
     last_contact: Duration,
+}
+
+/// Why a server may not enter the WAN pool.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WanRefusal {
+    /// Its release is below the floor.
+    #[error(transparent)]
+    TooOld(#[from] floor::TooOld),
+    /// Its name cannot be a member's.
+    #[error("its node or datacenter name is invalid")]
+    InvalidName,
+    /// The first server is in another cluster than the second, which is alive in a datacenter of the same name.
+    #[error("server {0} is not in the cluster of {1}; give each cluster its own datacenter name")]
+    OtherCluster(WanName, WanName),
+    /// The first server is in another recovery epoch than the second, which is alive.
+    #[error(
+        "an outage recovery has parted server {0} from {1}, which is running; stop the one that is not to be kept"
+    )]
+    OtherEpoch(WanName, WanName),
+    /// The pool is at a limit.
+    #[error(
+        "the WAN pool holds at most {DATACENTERS_MAX} datacenters of {MEMBERS_MAX} servers; remove failed ones with \
+         `curia force-leave -wan`"
+    )]
+    Full,
 }
 
 /// Why a datacenter cannot be asked, in Consul's words.
@@ -281,7 +306,7 @@ impl WanPool {
         report: WanReport,
         round_trip: Duration,
         now: Duration,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, WanRefusal> {
         let name = report.server.name.clone();
         if name == self.own {
             return Ok(false);
@@ -323,16 +348,16 @@ impl WanPool {
     }
 
     /// Checks that a server may be a member, and forgets an earlier cluster of its datacenter.
-    fn make_room(&mut self, server: &WanServer) -> Result<(), String> {
+    fn make_room(&mut self, server: &WanServer) -> Result<(), WanRefusal> {
         let (name, datacenter) = (&server.name, &server.name.datacenter);
         if !name.is_valid() {
-            return Err("its node or datacenter name is invalid".to_owned());
+            return Err(WanRefusal::InvalidName);
         }
         if let Some(other) = (self.alive(datacenter)).find(|it| it.server.cluster != server.cluster)
         {
-            return Err(format!(
-                "server {name} is not in the cluster of {}; give each cluster its own datacenter name",
-                other.server.name
+            return Err(WanRefusal::OtherCluster(
+                name.clone(),
+                other.server.name.clone(),
             ));
         }
         for member in self.alive(datacenter) {
@@ -355,10 +380,7 @@ impl WanPool {
             self.members.retain(|_, it| it.status <= WanStatus::Failed);
         }
         match is_full(self) {
-            true => Err(format!(
-                "the WAN pool holds at most {DATACENTERS_MAX} datacenters of {MEMBERS_MAX} servers; remove \
-                 failed ones with `curia force-leave -wan`"
-            )),
+            true => Err(WanRefusal::Full),
             false => Ok(()),
         }
     }

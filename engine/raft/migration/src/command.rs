@@ -2,7 +2,7 @@
 //!
 //! Invariant: the archive is saved only after every standby has confirmed the attempt that it is restored in.
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 use crate::{
     Attempt, Phase, Report,
@@ -19,26 +19,52 @@ const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The two clusters. Each call blocks, and may fail whether or not it has taken effect.
 pub trait Clusters {
+    /// Why a call has failed.
+    type Error: Display;
+
     /// curia's status.
-    fn status(&mut self) -> Result<Status, String>;
+    fn status(&mut self) -> Result<Status, Self::Error>;
     /// The last attempt. It needs no token, so it works before and after the switch.
-    fn attempt(&mut self) -> Result<Attempt, String>;
+    fn attempt(&mut self) -> Result<Attempt, Self::Error>;
     /// Opens an attempt.
-    fn open(&mut self, attempt: &Attempt) -> Result<(), String>;
+    fn open(&mut self, attempt: &Attempt) -> Result<(), Self::Error>;
     /// Aborts an attempt if it is open.
-    fn abort(&mut self, number: u64) -> Result<(), String>;
+    fn abort(&mut self, number: u64) -> Result<(), Self::Error>;
     /// Consul's live clients.
-    fn clients(&mut self) -> Result<Vec<Client>, String>;
+    fn clients(&mut self) -> Result<Vec<Client>, Self::Error>;
     /// Saves a consistent archive from Consul.
-    fn save(&mut self) -> Result<(), String>;
+    fn save(&mut self) -> Result<(), Self::Error>;
     /// Restores that archive in an attempt, which decides it unless it is a rehearsal.
-    fn restore(&mut self, number: u64) -> Result<(), String>;
+    fn restore(&mut self, number: u64) -> Result<(), Self::Error>;
     /// Waits a moment.
     fn pause(&mut self);
     /// The time of a monotonic clock.
     fn now(&self) -> Duration;
     /// Shows progress.
     fn show_progress(&mut self, line: &str);
+}
+
+/// Why an attempt has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AttemptError<E> {
+    /// A call of [`Clusters`] has failed.
+    #[error("{0}")]
+    Call(E),
+    /// The servers have ended the attempt.
+    #[error(
+        "the attempt has ended early: it timed out, a standby was added or lost its record, or another command has begun; \
+         run the command again"
+    )]
+    Interrupted,
+    /// The fleet cannot switch, for these reasons.
+    #[error("{}", .0.join("\n"))]
+    Obstacles(Vec<String>),
+}
+
+impl<E> From<E> for AttemptError<E> {
+    fn from(error: E) -> Self {
+        Self::Call(error)
+    }
 }
 
 /// The result of [`rehearse`].
@@ -65,11 +91,11 @@ pub enum Decision {
     Unknown(String),
 }
 
-fn open(
-    clusters: &mut impl Clusters,
+fn open<C: Clusters>(
+    clusters: &mut C,
     is_rehearsal: bool,
     timeout: Duration,
-) -> Result<u64, String> {
+) -> Result<u64, C::Error> {
     let attempt = Attempt {
         number: clusters.attempt()?.number + 1,
         phase: Phase::Open,
@@ -80,11 +106,11 @@ fn open(
 }
 
 /// The status once every standby has answered, or at `deadline`.
-fn answers(
-    clusters: &mut impl Clusters,
+fn answers<C: Clusters>(
+    clusters: &mut C,
     number: u64,
     deadline: Duration,
-) -> Result<Status, String> {
+) -> Result<Status, C::Error> {
     loop {
         let status = clusters.status()?;
         let has_all = status.standbys.iter().all(|it| it.attempt == number);
@@ -99,11 +125,8 @@ fn is_open(status: &Status, number: u64) -> bool {
     (status.attempt.number, status.attempt.phase) == (number, Phase::Open)
 }
 
-const INTERRUPTED: &str = "the attempt has ended early: it timed out, a standby was added or lost its record, \
-                           or another command has begun; run the command again";
-
 /// Tries every step of a switch without holding a request or changing the state.
-pub fn rehearse(clusters: &mut impl Clusters) -> Result<Rehearsal, String> {
+pub fn rehearse<C: Clusters>(clusters: &mut C) -> Result<Rehearsal, AttemptError<C::Error>> {
     let mut lists = Lists::default();
     loop {
         let number = open(clusters, true, REHEARSAL_TIMEOUT)?;
@@ -117,15 +140,15 @@ pub fn rehearse(clusters: &mut impl Clusters) -> Result<Rehearsal, String> {
 }
 
 /// `None` if the standbys must first be asked for further parts of their lists.
-fn try_steps(
-    clusters: &mut impl Clusters,
+fn try_steps<C: Clusters>(
+    clusters: &mut C,
     number: u64,
     lists: &mut Lists,
-) -> Result<Option<Rehearsal>, String> {
+) -> Result<Option<Rehearsal>, AttemptError<C::Error>> {
     let begun = clusters.now();
     let mut status = answers(clusters, number, begun + ROLL_CALL_TIMEOUT)?;
     if !is_open(&status, number) {
-        return Err(INTERRUPTED.to_owned());
+        return Err(AttemptError::Interrupted);
     }
     lists.take(number, &mut status.standbys);
     let mut obstacles = obstacles::of_standbys(number, &status, &clusters.clients()?);
@@ -134,7 +157,7 @@ fn try_steps(
     }
     clusters.show_progress("Rehearsing the copy");
     let copied = clusters.save().and_then(|()| clusters.restore(number));
-    obstacles.extend(copied.err());
+    obstacles.extend(copied.err().map(|why| why.to_string()));
     Ok(Some(Rehearsal {
         obstacles,
         standbys: status.standbys,
@@ -147,35 +170,35 @@ fn try_steps(
 ///
 /// # Errors
 /// If the attempt is not known to have opened. If it has, the servers abort it after `timeout`.
-pub fn switch(clusters: &mut impl Clusters, timeout: Duration) -> Result<Decision, String> {
+pub fn switch<C: Clusters>(clusters: &mut C, timeout: Duration) -> Result<Decision, C::Error> {
     let deadline = clusters.now() + timeout;
     let number = open(clusters, false, timeout)?;
     clusters.show_progress(&format!("Attempt {number}: holding requests"));
     Ok(match hold_and_copy(clusters, number, deadline) {
         Ok(()) => Decision::Switched,
-        Err(why) => give_up(clusters, number, why),
+        Err(why) => give_up(clusters, number, why.to_string()),
     })
 }
 
-fn hold_and_copy(
-    clusters: &mut impl Clusters,
+fn hold_and_copy<C: Clusters>(
+    clusters: &mut C,
     number: u64,
     deadline: Duration,
-) -> Result<(), String> {
+) -> Result<(), AttemptError<C::Error>> {
     let status = answers(clusters, number, deadline)?;
     if !is_open(&status, number) && clusters.now() < deadline {
-        return Err(INTERRUPTED.to_owned());
+        return Err(AttemptError::Interrupted);
     }
     // Asked again, because a machine may have joined Consul since the rehearsal.
     let obstacles = obstacles::of_standbys(number, &status, &clusters.clients()?);
     if !obstacles.is_empty() {
-        return Err(obstacles.join("\n"));
+        return Err(AttemptError::Obstacles(obstacles));
     }
     let count = status.standbys.len();
     clusters.show_progress(&format!("All standbys hold ({count}); saving from Consul"));
     clusters.save()?;
     clusters.show_progress("Restoring into curia");
-    clusters.restore(number)
+    Ok(clusters.restore(number)?)
 }
 
 /// Aborts an attempt, for the reason `why`, unless it has switched.

@@ -141,11 +141,16 @@ pub fn of_standbys(number: u64, status: &Status, clients: &[Client]) -> Vec<Stri
     found
 }
 
+/// A timeout that is out of range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("-timeout must be from 1ms to {TIMEOUT_MAX:?}")]
+pub struct InvalidTimeout;
+
 /// The timeout of a switch: the one that is `asked` for, or else the default.
-pub fn timeout(asked: Option<Duration>) -> Result<Duration, String> {
+pub fn timeout(asked: Option<Duration>) -> Result<Duration, InvalidTimeout> {
     let timeout = asked.unwrap_or(TIMEOUT_DEFAULT);
     if timeout < Duration::from_millis(1) || timeout > TIMEOUT_MAX {
-        return Err(format!("-timeout must be from 1ms to {TIMEOUT_MAX:?}"));
+        return Err(InvalidTimeout);
     }
     Ok(timeout)
 }

@@ -59,6 +59,17 @@ struct Stored<R> {
     record: R,
 }
 
+/// Why [`RECORD_FILE`] cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub enum UnreadableRecord {
+    /// It is not a record's JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// It has this format, which is not ours.
+    #[error("its version {0} is unknown")]
+    Version(u32),
+}
+
 impl Record {
     /// The content of [`RECORD_FILE`].
     pub fn encode(&self) -> Vec<u8> {
@@ -67,11 +78,11 @@ impl Record {
     }
 
     /// Decodes that file.
-    pub fn decode(json: &[u8]) -> Result<Self, String> {
-        let stored: Stored<Self> = serde_json::from_slice(json).map_err(|it| it.to_string())?;
+    pub fn decode(json: &[u8]) -> Result<Self, UnreadableRecord> {
+        let stored: Stored<Self> = serde_json::from_slice(json)?;
         match stored.version {
             FORMAT_VERSION => Ok(stored.record),
-            other => Err(format!("its version {other} is unknown")),
+            other => Err(UnreadableRecord::Version(other)),
         }
     }
 }

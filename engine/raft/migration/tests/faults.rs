@@ -26,6 +26,11 @@ const STEP: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(3);
 const LOCK: &str = "lock";
 
+/// A request that was refused or lost.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("{0}")]
+struct Failed(String);
+
 struct Cluster {
     fsm: Fsm,
     entries: u64,
@@ -39,13 +44,13 @@ impl Cluster {
         cluster
     }
 
-    fn apply(&mut self, command: Bytes) -> Result<bool, String> {
+    fn apply(&mut self, command: Bytes) -> Result<bool, Failed> {
         self.entries += 1;
         let (entry, mut outcomes) = ((Index(self.entries), Term(1), command), Vec::new());
         self.fsm.apply_run(&[entry], &mut outcomes).unwrap();
         match outcomes.remove(0) {
             Outcome::Done { ok } => Ok(ok),
-            other => Err(format!("{other:?}")),
+            other => Err(Failed(format!("{other:?}"))),
         }
     }
 
@@ -188,7 +193,7 @@ impl World {
         self.step >= self.leaderless_until
     }
 
-    fn commit(&mut self, command: Bytes) -> Result<bool, String> {
+    fn commit(&mut self, command: Bytes) -> Result<bool, Failed> {
         let (before, result) = (self.curia.attempt(), self.curia.apply(command));
         let after = self.curia.attempt();
         if after != before {
@@ -344,33 +349,33 @@ impl World {
     }
 
     /// Lets others run, and fails if the command's message is lost.
-    fn send(&mut self) -> Result<(), String> {
+    fn send(&mut self) -> Result<(), Failed> {
         let steps = self.random.u64(1..4);
         self.run(steps);
         match self.is_command_dead || self.step < self.command_cut_until {
-            true => Err("unreachable".to_owned()),
+            true => Err(Failed("unreachable".to_owned())),
             false => Ok(()),
         }
     }
 
     /// A server proposes a command, whose outcome is unknown if the leader is lost meanwhile.
-    fn propose(&mut self, command: Bytes) -> Result<(), String> {
+    fn propose(&mut self, command: Bytes) -> Result<(), Failed> {
         if !self.has_leader() {
-            return Err("no leader".to_owned());
+            return Err(Failed("no leader".to_owned()));
         }
         self.run(2);
         if !self.has_leader() {
             self.proposed.push(command);
-            return Err("outcome unknown".to_owned());
+            return Err(Failed("outcome unknown".to_owned()));
         }
         self.commit(command).map(drop)
     }
 
     /// Proposes with curia's own token, which the switch replaces.
-    fn request(&mut self, commands: Vec<Bytes>) -> Result<(), String> {
+    fn request(&mut self, commands: Vec<Bytes>) -> Result<(), Failed> {
         self.send()?;
         if self.curia.attempt().phase == Phase::Switched {
-            return Err("ACL not found".to_owned());
+            return Err(Failed("ACL not found".to_owned()));
         }
         // The server goes on if the command dies.
         let result = commands.into_iter().try_for_each(|it| self.propose(it));
@@ -416,13 +421,15 @@ impl World {
 }
 
 impl Clusters for World {
-    fn status(&mut self) -> Result<Status, String> {
+    type Error = Failed;
+
+    fn status(&mut self) -> Result<Status, Failed> {
         self.request(Vec::new())?;
         let mut status = Status {
             attempt: self
                 .read_attempt()
                 .filter(|_| self.has_leader())
-                .ok_or("no leader")?,
+                .ok_or(Failed("no leader".to_owned()))?,
             ..Status::default()
         };
         migration::each_standby(self.curia.fsm.store().tables(), |row| {
@@ -431,20 +438,20 @@ impl Clusters for World {
         Ok(status)
     }
 
-    fn attempt(&mut self) -> Result<Attempt, String> {
+    fn attempt(&mut self) -> Result<Attempt, Failed> {
         self.send()?;
-        Ok(self.read_attempt().ok_or("no leader")?)
+        Ok(self.read_attempt().ok_or(Failed("no leader".to_owned()))?)
     }
 
-    fn open(&mut self, attempt: &Attempt) -> Result<(), String> {
+    fn open(&mut self, attempt: &Attempt) -> Result<(), Failed> {
         self.request(vec![open(*attempt)])
     }
 
-    fn abort(&mut self, number: u64) -> Result<(), String> {
+    fn abort(&mut self, number: u64) -> Result<(), Failed> {
         self.request(vec![MigrationStep::Abort(number).encode()])
     }
 
-    fn clients(&mut self) -> Result<Vec<Client>, String> {
+    fn clients(&mut self) -> Result<Vec<Client>, Failed> {
         let client = |at| Client {
             node: node(at),
             ..Client::default()
@@ -452,13 +459,13 @@ impl Clusters for World {
         self.send().map(|()| [0, 1].map(client).into())
     }
 
-    fn save(&mut self) -> Result<(), String> {
+    fn save(&mut self) -> Result<(), Failed> {
         self.send()?;
         self.archive = self.consul.archive();
         self.send()
     }
 
-    fn restore(&mut self, number: u64) -> Result<(), String> {
+    fn restore(&mut self, number: u64) -> Result<(), Failed> {
         let mut steps = restore(number, self.archive.clone());
         steps.truncate(steps.len() - usize::from(self.curia.attempt().is_rehearsal));
         self.request(steps)
@@ -506,7 +513,8 @@ fn restore(number: u64, bytes: Vec<u8>) -> Vec<Bytes> {
 /// Moves the fleet, and returns whether the first attempt has switched, and the step at which its command ended.
 fn move_fleet(mut world: World) -> (bool, u64) {
     world.run(60);
-    let decision = command::rehearse(&mut world).and_then(|_| command::switch(&mut world, TIMEOUT));
+    let decision =
+        command::rehearse(&mut world).and_then(|_| Ok(command::switch(&mut world, TIMEOUT)?));
     let ended_at = world.step;
     // A rehearsal that its command has left open delays nothing.
     if world.curia.attempt().is_rehearsal {
@@ -581,7 +589,7 @@ fn the_coordinator_refuses_what_could_lose_a_write() {
             .into_iter()
             .try_for_each(|it| curia.apply(it).map(drop));
         assert!(
-            refusal.as_ref().is_err_and(|it| it.contains(why)),
+            refusal.as_ref().is_err_and(|it| it.0.contains(why)),
             "{why}: {refusal:?}"
         );
     };

@@ -86,8 +86,8 @@ fn recover(flags: &Recover, answers: fn(&Member) -> bool) -> Result<(), CliError
     }
     let own = stopped.identity.server_id();
     let mut listed = list(&current, own, servers).map_err(refused)?;
-    complete(&mut listed, &current, resolve_ips).map_err(refused)?;
-    let forced = recovered(&current, own, &listed).map_err(refused)?;
+    complete(&mut listed, &current, resolve_ips).map_err(|why| refused(why.to_string()))?;
+    let forced = recovered(&current, own, &listed).map_err(|why| refused(why.to_string()))?;
     say(describe_recovery(&current, &forced, own, &logs))?;
     if let Some(Running { names, is_majority }) = left_out::running(&current, &forced, answers) {
         let needs_force = is_majority && !flags.force;

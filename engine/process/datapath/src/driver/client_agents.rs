@@ -22,9 +22,9 @@ use curia_fsm::{level::SERVING_MIN, restore};
 use curia_io::random::random_u64;
 use curia_membership::{
     clients::{
-        AddressClaim, ClientNodes, ClusterNews, FLAG_PRESENCE, Fleet, HEARTBEAT_TIMEOUT, Liveness,
-        News, Presence, PresenceMessage, RESERVED_FOR, ServerReport, Standing, TICK, Timeouts,
-        backoff::BackoffPolicy,
+        AddressClaim, AliveAt, ClientNodes, ClusterNews, FLAG_PRESENCE, Fleet, HEARTBEAT_TIMEOUT,
+        Liveness, News, Presence, PresenceMessage, RESERVED_FOR, ServerReport, Standing, TICK,
+        Timeouts, backoff::BackoffPolicy,
     },
     survey::ClientVersions,
 };
@@ -68,7 +68,7 @@ pub struct ClientAgents {
     /// While this server leads: the count of leader changes at its election, and its view of all clients.
     liveness: RefCell<Option<(u64, Liveness)>>,
     /// The claims that wait for the leader's decision, by number.
-    claims: RefCell<AHashMap<u64, oneshot::Sender<Result<(), String>>>>,
+    claims: RefCell<AHashMap<u64, oneshot::Sender<Result<(), AliveAt>>>>,
     refusals: LogThrottle,
     is_stopping: Cell<bool>,
     /// For the live clients of the last scan.
@@ -114,7 +114,7 @@ impl ClientAgents {
 
     /// Has the leader decide on a claim; `None` without a decision. The error is the address at which the node
     /// is alive.
-    pub async fn claim(&self, claim: AddressClaim) -> Option<Result<(), String>> {
+    pub async fn claim(&self, claim: AddressClaim) -> Option<Result<(), AliveAt>> {
         let (leader, number) = (self.leader()?, random_u64());
         let (decide, decided) = oneshot::channel();
         self.claims.borrow_mut().insert(number, decide);

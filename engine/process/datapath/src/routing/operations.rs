@@ -14,7 +14,7 @@ use crate::reply::forwarded::{Attempt, WriteResult, written};
 pub(crate) fn operation(payload: &[u8]) -> Result<Request, Failure> {
     match Operation::decode(payload) {
         Ok(operation) => Ok(Request::Operator(Box::new(operation))),
-        Err(why) => Err(Failure::new(FailureKind::Invalid, why)),
+        Err(why) => Err(Failure::new(FailureKind::Invalid, why.to_string())),
     }
 }
 

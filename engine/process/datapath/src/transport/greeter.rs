@@ -309,6 +309,8 @@ impl Greeter {
         let found = timer::timeout(OLD_ADDRESS_TIMEOUT, self.identify(&old_address))
             .await
             .flatten();
-        (self.directory).with(|directory| directory.verified(theirs, found.as_ref()))
+        let verified =
+            (self.directory).with(|directory| directory.verified(theirs, found.as_ref()));
+        verified.map_err(|why| why.to_string())
     }
 }

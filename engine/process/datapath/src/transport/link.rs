@@ -74,7 +74,7 @@ pub async fn dial_with_patience(
         refused(&theirs);
         return Err(DialError::Refused(why));
     }
-    floor::check_greeting(&theirs).map_err(DialError::Refused)?;
+    floor::check_greeting(&theirs).map_err(|why| DialError::Refused(why.to_string()))?;
     let name = &theirs.hello.name;
     stream.write_all(&[START]).await?;
     stream.flush().await?;

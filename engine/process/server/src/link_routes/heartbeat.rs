@@ -14,7 +14,7 @@ use curia_gateway::{
 };
 use curia_link::{LinkBody, LinkCall};
 use curia_membership::clients::{
-    AddressClaim, HEARTBEAT_TIMEOUT, News, Standing,
+    AddressClaim, AliveAt, HEARTBEAT_TIMEOUT, News, Standing,
     admission::{Need, clone_refusal, listed_at, name_conflict, need, registration},
     token_tag,
 };
@@ -78,6 +78,7 @@ pub(super) async fn answer(
         return Err(invalid("the node belongs to another datacenter"));
     }
     if let Err(why) = check_release(&node, &mut heartbeats).await {
+        let why = why.to_string();
         routes.router.client_agents().log_refusal(&why);
         return Err(Failure::new(FailureKind::Refused, why));
     }
@@ -110,7 +111,7 @@ pub(super) async fn answer(
 
 /// Refuses a client that is older than the oldest peer, before its node is registered. The version is sent with the
 /// node, but its line ends only with the first heartbeat.
-async fn check_release(node: &Node, heartbeats: &mut Lines) -> Result<(), String> {
+async fn check_release(node: &Node, heartbeats: &mut Lines) -> Result<(), floor::TooOld> {
     let start = timer::timeout(VERSION_TIMEOUT, heartbeats.peek(floor::VERSION_BYTES_MIN)).await;
     let version = String::from_utf8_lossy(start.and_then(Result::ok).unwrap_or_default());
     floor::check_version(&format!("client agent {:?}", node.node), &version)
@@ -176,7 +177,7 @@ impl Claim {
         let router = &self.routes.router;
         let (catalog, servers) = (router.client_agents().catalog(), router.peer_set().members);
         need(self.id, &self.node, &catalog, &servers)
-            .map_err(|why| Failure::new(FailureKind::Refused, why))
+            .map_err(|why| Failure::new(FailureKind::Refused, why.to_string()))
     }
 
     /// Why the node is another agent's, if that is known or likely.
@@ -198,7 +199,7 @@ impl Claim {
         let decision = timer::timeout(MOVE_TIMEOUT, self.ask_leader(false))
             .await
             .and_then(Result::ok);
-        let holder = decision.unwrap_or(Err(holder)).err()?;
+        let AliveAt(holder) = decision.unwrap_or(Err(AliveAt(holder))).err()?;
         Some(clone_refusal(&self.node, &holder))
     }
 
@@ -210,7 +211,7 @@ impl Claim {
     }
 
     /// The leader's decision on the node's address. The scan of the catalog may be too old for it.
-    async fn ask_leader(&self, was_admitted: bool) -> Result<Result<(), String>, Failure> {
+    async fn ask_leader(&self, was_admitted: bool) -> Result<Result<(), AliveAt>, Failure> {
         let (router, rows) = (&self.routes.router, self.rows(ReadMode::Default).await?);
         let claim = AddressClaim {
             id: self.id.0,
@@ -241,7 +242,7 @@ impl Claim {
         self.routes.check_sent(&command)?;
         check_command(router, &principal, &op).await?;
         let was_admitted = matches!(need, Need::Move(_)) && self.counts.get();
-        if let Err(holder) = self.ask_leader(was_admitted).await? {
+        if let Err(AliveAt(holder)) = self.ask_leader(was_admitted).await? {
             let why = clone_refusal(&self.node, &holder);
             return Err(Failure::new(FailureKind::Refused, why));
         }

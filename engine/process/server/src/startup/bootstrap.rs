@@ -420,7 +420,7 @@ async fn probe_all<'s>(
         curia_runtime::spawn_local(async move {
             let own = bootstrap_state.greeting(&greeter);
             let theirs = probe(&greeter, address, own_port, &own).await?.theirs;
-            floor::check_greeting(&theirs).map_err(DialError::Refused)?;
+            floor::check_greeting(&theirs).map_err(|why| DialError::Refused(why.to_string()))?;
             bootstrap_state.seen(&theirs);
             Ok::<Hello, DialError>(theirs.hello)
         })

@@ -89,7 +89,7 @@ pub async fn contact(
 
 /// Asks a probed member to have this server added to its cluster.
 pub async fn ask_to_join(greeter: &Greeter, mut member: Greeted) -> Result<(), String> {
-    floor::check_greeting(&member.theirs)?;
+    floor::check_greeting(&member.theirs).map_err(|why| why.to_string())?;
     let join = Operation::Join(greeter.greeting(Role::Probe).candidate());
     let request = Frame {
         flags: FLAG_OPERATION,

@@ -249,7 +249,8 @@ impl Prober {
 
     /// Answers a probe of another server.
     pub(super) fn probed(self: &Rc<Self>, theirs: &WanReport) -> Result<WanReport, Failure> {
-        let own = theirs.server.check_release().and_then(|()| self.report());
+        let checked = theirs.server.check_release().map_err(|why| why.to_string());
+        let own = checked.and_then(|()| self.report());
         let own = own.map_err(|why| Failure::new(FailureKind::Refused, why))?;
         self.state.pool().probed_by(theirs);
         let is_new = !own
@@ -321,9 +322,11 @@ impl Prober {
         let (name, now) = (report.server.name.clone(), self.state.now());
         // The pool lacks this server, so it would admit the other side while no peer is alive.
         if name.datacenter == self.state.own.name.datacenter {
-            report.server.check_epoch(&self.report()?.server)?;
+            let checked = report.server.check_epoch(&self.report()?.server);
+            checked.map_err(|why| why.to_string())?;
         }
-        let is_new = self.state.pool().answered(at, report, trip, now)?;
+        let answered = self.state.pool().answered(at, report, trip, now);
+        let is_new = answered.map_err(|why| why.to_string())?;
         if is_new {
             log::info!(target: LOG, "server joined: server={name} address={at}");
         }

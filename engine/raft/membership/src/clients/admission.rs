@@ -24,23 +24,36 @@ pub enum Need {
     Registration,
 }
 
+/// What a client claims of a server or of another live client. The text is for the operator.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Taken {
+    /// The name, with the id and address of its owner.
+    #[error(
+        "Node name {0} is reserved by node {1} ({2}), which is alive; choose another -node, or if that agent is gone, \
+         run `curia force-leave {0}`"
+    )]
+    Name(String, NodeId, String),
+    /// The id, with the name and address of its owner.
+    #[error(
+        "node id {0} belongs to node {1} ({2}), which is alive; give each agent its own -data-dir and -node-id"
+    )]
+    Id(NodeId, String, String),
+}
+
 /// Compares a client's claim with the catalog and the peer set.
 ///
 /// # Errors
-/// If the name or the id belongs to a server or to another live client. The text is for the operator.
+/// If the name or the id belongs to a server or to another live client.
 pub fn need(
     id: NodeId,
     node: &Node,
     catalog: &ClientNodes,
     servers: &[Member],
-) -> Result<Need, String> {
+) -> Result<Need, Taken> {
     let name = &node.node;
-    let name_taken = |owner: NodeId, address: &str| name_refusal(name, owner, address);
-    let id_taken = |owner: &str, address: &str| {
-        format!(
-            "node id {id} belongs to node {owner} ({address}), which is alive; give each agent its own -data-dir and -node-id"
-        )
-    };
+    let name_taken =
+        |owner: NodeId, address: &str| Taken::Name(name.clone(), owner, address.to_owned());
+    let id_taken = |owner: &str, address: &str| Taken::Id(id, owner.to_owned(), address.to_owned());
     for server in servers {
         if server.name.eq_ignore_ascii_case(name) {
             return Err(name_taken(server.node_id, &server.address));
@@ -61,19 +74,12 @@ pub fn need(
     }
 }
 
-fn name_refusal(name: &str, owner: NodeId, address: &str) -> String {
-    format!(
-        "Node name {name} is reserved by node {owner} ({address}), which is alive; choose another -node, or if \
-         that agent is gone, run `curia force-leave {name}`"
-    )
-}
-
 /// Why the node `id` may not have its name, if the catalog's rows under that name show another node as alive.
 pub fn name_conflict(id: NodeId, node: Option<Node>, checks: &[Check]) -> Option<String> {
     let node = node?;
     let (owner, name) = (NodeId::parse(&node.id)?, node.node.clone());
     let address = listed_at(owner, Some(node), checks).filter(|_| owner != id)?;
-    Some(name_refusal(&name, owner, &address))
+    Some(Taken::Name(name, owner, address).to_string())
 }
 
 /// The address at which the catalog's rows under a client's name show the node `id` as alive.

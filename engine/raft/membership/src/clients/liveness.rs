@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 use wire::{NodeId, ServerId, Uuid};
 
 use super::{
-    AddressClaim, ClientNode, ClientNodes, Presence, PresenceMessage, PresenceReport, RESERVED_FOR,
-    SERVER_LOST_AFTER, SLICE_CLIENTS_MAX, TICK_MAX,
+    AddressClaim, AliveAt, ClientNode, ClientNodes, Presence, PresenceMessage, PresenceReport,
+    RESERVED_FOR, SERVER_LOST_AFTER, SLICE_CLIENTS_MAX, TICK_MAX,
     attaching::Evidence,
     backoff::BackoffPolicy,
     heartbeat_deadlines::{Class, Client, Clocks, HeartbeatDeadlines, Timeout},
@@ -191,7 +191,7 @@ impl Liveness {
     ///
     /// # Errors
     /// The other address, at which the node is alive.
-    pub fn claim(&mut self, claim: &AddressClaim) -> Result<(), String> {
+    pub fn claim(&mut self, claim: &AddressClaim) -> Result<(), AliveAt> {
         let id = Uuid(claim.id);
         let absent_at = self.clients.get(id).and_then(|client| client.absent_at);
         let is_silent = absent_at.is_some_and(|at| {
@@ -208,7 +208,7 @@ impl Liveness {
             (None, Some(listed)) => Some(listed),
         };
         if let Some(owner) = owner.filter(|owner| **owner != claim.address) {
-            return Err(owner.clone());
+            return Err(AliveAt(owner.clone()));
         }
         let grant = Grant {
             address: claim.address.clone(),

@@ -209,6 +209,12 @@ pub struct AddressClaim {
     pub was_admitted: bool,
 }
 
+/// The refusal of an [`AddressClaim`], with the other address at which the node is alive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(transparent)]
+#[error("the node is alive at {0}")]
+pub struct AliveAt(pub String);
+
 /// A message between a server and the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PresenceMessage {
@@ -220,8 +226,8 @@ pub enum PresenceMessage {
     Resend,
     /// To the leader, from [`curia_fsm::Feature::AddressClaims`]: a claim, with a number for its decision.
     Claim(u64, AddressClaim),
-    /// From the leader: the claim with this number is granted, or the node is alive at this other address.
-    Decision(u64, Result<(), String>),
+    /// From the leader: the claim with this number is granted or refused.
+    Decision(u64, Result<(), AliveAt>),
 }
 
 impl PresenceMessage {

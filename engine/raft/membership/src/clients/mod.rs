@@ -38,8 +38,8 @@ pub use known_servers::{Choice, KNOWN_SERVERS_FILE, KnownServers, ServerAnswer};
 pub use last_heard::LastHeard;
 pub use liveness::{Fleet, Liveness, Timeouts, Verdict};
 pub use messages::{
-    AddressClaim, CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage, PresenceReport,
-    ServerReport, StaleReads, Standing, TokenChanges, token_tag,
+    AddressClaim, AliveAt, CatalogWrite, ClusterNews, FLAG_PRESENCE, News, PresenceMessage,
+    PresenceReport, ServerReport, StaleReads, Standing, TokenChanges, token_tag,
 };
 pub use nodes::{ClientNode, ClientNodes, RECONNECT_TIMEOUT_KEY, Scan, serf_health};
 pub use presence::Presence;

@@ -80,7 +80,7 @@ impl World {
     }
 
     /// Claims a client's node for `address`, and registers it there if the leader agrees.
-    fn claim(&mut self, client: u8, address: &str) -> Result<(), String> {
+    fn claim(&mut self, client: u8, address: &str) -> Result<(), AliveAt> {
         let (id, catalog) = (Uuid([client; 16]), self.catalog());
         let listed = catalog.get(id).filter(|node| node.is_alive);
         self.liveness.claim(&AddressClaim {
@@ -100,7 +100,7 @@ impl World {
     fn refuse_clone_for(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
-            assert_eq!(self.claim(2, "clone"), Err("10.0.0.2".to_owned()));
+            assert_eq!(self.claim(2, "clone"), Err(AliveAt("10.0.0.2".to_owned())));
             self.tick(TICK);
         }
     }
@@ -386,6 +386,7 @@ fn a_name_or_id_is_refused_while_its_holder_is_alive() {
     ] {
         let (id, catalog) = (Uuid([client; 16]), world.catalog());
         let found = admission::need(id, &node(client, name), &catalog, &servers);
+        let found = found.map_err(|why| why.to_string());
         let found = found.as_ref().cloned().map_err(|why| &why[..4]);
         assert_eq!(found, need, "{client} {name}");
     }
@@ -429,7 +430,7 @@ fn a_client_that_has_moved_is_admitted_before_it_fails() {
             }
             world.attach(2, 2);
             for _ in 0..30 {
-                assert_eq!(world.claim(2, "10.0.0.2"), Err("new".to_owned()));
+                assert_eq!(world.claim(2, "10.0.0.2"), Err(AliveAt("new".to_owned())));
                 world.tick(TICK);
             }
             assert_eq!((world.is_alive(2), world.writes), (Some(true), 3));
@@ -447,7 +448,10 @@ fn of_two_clones_that_start_together_one_is_granted_the_node() {
     };
     assert_eq!(world.liveness.claim(&claim("a")), Ok(()));
     world.run(RESERVED_FOR - TICK);
-    assert_eq!(world.liveness.claim(&claim("b")), Err("a".to_owned()));
+    assert_eq!(
+        world.liveness.claim(&claim("b")),
+        Err(AliveAt("a".to_owned()))
+    );
     world.run(TICK);
     assert_eq!(world.liveness.claim(&claim("b")), Ok(()));
 }
@@ -473,10 +477,13 @@ fn a_new_leader_gives_an_admitted_client_its_node_back_and_refuses_a_clone() {
     let mut liveness = Liveness::default();
     assert_eq!(
         liveness.claim(&claim("clone", false)),
-        Err("restored".to_owned())
+        Err(AliveAt("restored".to_owned()))
     );
     assert_eq!(liveness.claim(&claim("own", true)), Ok(()));
-    assert_eq!(liveness.claim(&claim("clone", true)), Err("own".to_owned()));
+    assert_eq!(
+        liveness.claim(&claim("clone", true)),
+        Err(AliveAt("own".to_owned()))
+    );
 }
 
 #[test]

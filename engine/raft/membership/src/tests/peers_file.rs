@@ -1,13 +1,18 @@
 //! Tests of the forms in which `raft/peers.json` is written.
 
 use super::*;
-use crate::peers_file::{Listed, complete, parse};
+use crate::peers_file::{InvalidPeers, Listed, complete, parse};
 
-fn shown(listed: Result<Vec<Listed>, String>) -> String {
+fn shown(listed: Result<Vec<Listed>, InvalidPeers>) -> String {
     let entry = |it: &Listed| format!("{} {} {}", it.id, it.address, it.non_voter);
     match listed {
         Ok(listed) => listed.iter().map(entry).collect::<Vec<_>>().join("; "),
-        Err(why) => why.split("; expected").next().unwrap().to_owned(),
+        Err(why) => why
+            .to_string()
+            .split("; expected")
+            .next()
+            .unwrap()
+            .to_owned(),
     }
 }
 

@@ -5,7 +5,7 @@ use wire::limits::VOTERS_MAX;
 use super::{roster::roster, *};
 use crate::{
     Report,
-    peers_file::Listed,
+    peers_file::{InvalidPeers, Listed},
     recovery::{may_campaign, recovered},
 };
 
@@ -20,7 +20,7 @@ fn file(text: &str) -> Vec<Listed> {
     listed.collect()
 }
 
-fn recover(current: &PeerSet, text: &str) -> Result<PeerSet, String> {
+fn recover(current: &PeerSet, text: &str) -> Result<PeerSet, InvalidPeers> {
     recovered(current, id("a"), &file(text))
 }
 
@@ -54,7 +54,7 @@ fn an_invalid_list_is_refused() {
         ("a nonvoter", "0 voters are listed"),
         (&format!("a; b; {others}"), "10 voters are listed"),
     ] {
-        let why = recover(&current, text).unwrap_err();
+        let why = recover(&current, text).unwrap_err().to_string();
         assert!(why.contains(cause), "{text}: {why}");
     }
     for (address, cause) in [
@@ -66,6 +66,7 @@ fn an_invalid_list_is_refused() {
         assert!(
             recovered(&current, id("a"), &listed)
                 .unwrap_err()
+                .to_string()
                 .contains(cause)
         );
     }
@@ -116,7 +117,7 @@ fn only_the_most_complete_log_of_all_listed_servers_campaigns() {
         }
         may_campaign(&set, id("a"), (2, 5), &roster)
             .err()
-            .unwrap_or_default()
+            .map_or(String::new(), |why| why.to_string())
     };
     assert_eq!(verdict(&[("b", (2, 5)), ("c", (1, 9))]), "");
     assert!(verdict(&[("b", (2, 5))]).starts_with("waiting for server c at c:8300"));

@@ -38,7 +38,7 @@ fn report(datacenter: &str, port: u16, alive: &[(&str, u16)]) -> WanReport {
     }
 }
 
-fn answer(pool: &mut WanPool, report: WanReport) -> Result<bool, String> {
+fn answer(pool: &mut WanPool, report: WanReport) -> Result<bool, WanRefusal> {
     let round_trip = Duration::from_millis(report.server.address.port().into());
     pool.answered(report.server.address, report, round_trip, NOW)
 }
@@ -92,7 +92,7 @@ fn another_cluster_gets_the_name_only_of_an_unreachable_datacenter() {
     let mut pool = pool_with(&[("dc2", 20)]);
     let mut other = report("dc2", 21, &[]);
     other.server.cluster = "other".to_owned();
-    let refusal = answer(&mut pool, other.clone()).unwrap_err();
+    let refusal = answer(&mut pool, other.clone()).unwrap_err().to_string();
     assert!(refusal.contains("its own datacenter name"), "{refusal}");
     pool.silent(at(20));
     assert_eq!(answer(&mut pool, other), Ok(true));
@@ -106,7 +106,9 @@ fn a_recovery_gets_the_requests_only_when_the_servers_that_it_left_out_are_silen
     recovered.server.epoch = Some(1 << 32);
     recovered.peers = vec!["s20".to_owned()];
     for port in [20, 21, 22] {
-        let refusal = answer(&mut pool, recovered.clone()).unwrap_err();
+        let refusal = answer(&mut pool, recovered.clone())
+            .unwrap_err()
+            .to_string();
         assert!(refusal.contains("outage recovery"), "{refusal}");
         pool.silent(at(port));
     }
@@ -165,7 +167,7 @@ fn a_server_that_answers_with_too_old_a_version_is_no_member() {
     let mut pool = WanPool::new(name("dc1", 1), Vec::new());
     let mut theirs = report("dc2", 2, &[]);
     theirs.server.version = "0.9.0".to_owned();
-    let why = answer(&mut pool, theirs).unwrap_err();
+    let why = answer(&mut pool, theirs).unwrap_err().to_string();
     assert!(
         why.contains("s2.dc2") && why.contains("upgrade to 0.10 first"),
         "{why}"

@@ -19,6 +19,6 @@ impl Shard {
         let (index, term) = replica.last_entry();
         let last = (term.0, index.0);
         let why = may_campaign(peers, replica.id(), last, &self.membership.roster).err()?;
-        Some(Wait::in_recovery(&why))
+        Some(Wait::in_recovery(&why.to_string()))
     }
 }

@@ -49,7 +49,7 @@ fn examine(both: &mut Both, flags: &CheckFlags, found: &mut Vec<String>) -> Resu
 
     both.show_progress("Asking the standbys");
     let listed_after = both.consul.log()?.commit_index;
-    let rehearsal = command::rehearse(both)?;
+    let rehearsal = command::rehearse(both).map_err(|why| why.to_string())?;
     let is_timed = rehearsal.obstacles.is_empty();
     found.extend(rehearsal.obstacles);
     let mut drops = std::mem::take(&mut both.warnings);
@@ -79,7 +79,7 @@ fn examine(both: &mut Both, flags: &CheckFlags, found: &mut Vec<String>) -> Resu
     found.extend(bypass::obstacles(has_fence, &servers, &sessions));
 
     let (standbys, pause) = (rehearsal.standbys, rehearsal.pause);
-    let timeout = obstacles::timeout(flags.timeout)?;
+    let timeout = obstacles::timeout(flags.timeout).map_err(|why| why.to_string())?;
     if is_timed && pause >= timeout {
         found.push(format!(
             "the rehearsal took {pause:.1?}, and the timeout is {timeout:?}; raise -timeout, or move by the manual \

@@ -158,6 +158,8 @@ fn accepted(reply: Result<Reply, CliError>) -> Result<Reply, String> {
 }
 
 impl Clusters for Both {
+    type Error = String;
+
     fn status(&mut self) -> Result<Status, String> {
         self.get("status")
     }

@@ -69,7 +69,7 @@ fn recover(dir: &Path, servers: &[&str]) -> Result<Vec<Listed>, String> {
         ..Recover::default()
     };
     super::recover(&flags, |_| false).map_err(|CliError(why)| why)?;
-    parse(&fs::read(dir.join(PEERS_FILE)).unwrap())
+    parse(&fs::read(dir.join(PEERS_FILE)).unwrap()).map_err(|why| why.to_string())
 }
 
 #[track_caller]

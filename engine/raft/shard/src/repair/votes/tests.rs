@@ -11,6 +11,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use curia_consensus::Configuration;
+use curia_wal::fault_tests::Breach;
 use wire::{Index, Member, ServerId, Term, Uuid};
 
 use super::{AnswerEffect, Voters};
@@ -191,7 +192,7 @@ impl World {
         self.messages.push((from, to, message));
     }
 
-    fn step(&mut self) -> Result<(), String> {
+    fn step(&mut self) -> Result<(), Breach> {
         let at = self.dice.below(self.servers.len());
         match self.dice.below(200) {
             0..=1 => self.crash(at, false),
@@ -289,7 +290,7 @@ impl World {
         self.broadcast(at, &ask);
     }
 
-    fn take(&mut self, from: usize, at: usize, message: Message) -> Result<(), String> {
+    fn take(&mut self, from: usize, at: usize, message: Message) -> Result<(), Breach> {
         if let Message::Question { round } = message {
             let server = &self.servers[at];
             let leads = matches!(server.role, Role::Leads(_));
@@ -338,9 +339,9 @@ impl World {
                     return Ok(());
                 }
                 if matches!(server.role, Role::Leads(_)) {
-                    return Err(format!(
-                        "server {at} hears of another leader of term {term}"
-                    ));
+                    return Err(
+                        format!("server {at} hears of another leader of term {term}").into(),
+                    );
                 }
                 server.role = Role::Follows;
                 if !server.log.starts_with(&log) {
@@ -364,7 +365,7 @@ impl World {
     }
 
     /// As [`ShardRepair`](super::super::requester::ShardRepair) does.
-    fn take_answer(&mut self, from: usize, at: usize, message: Message) -> Result<(), String> {
+    fn take_answer(&mut self, from: usize, at: usize, message: Message) -> Result<(), Breach> {
         let server = &mut self.servers[at];
         let Message::Answer {
             round,
@@ -407,7 +408,8 @@ impl World {
             if !log.starts_with(&server.log[..server.commit]) {
                 return Err(format!(
                     "server {at} knows what is committed, and takes the log of {from} without"
-                ));
+                )
+                .into());
             }
             server.log = log.to_vec();
             *taken = Some(term);
@@ -422,28 +424,27 @@ impl World {
         Ok(())
     }
 
-    fn elect(&mut self, at: usize) -> Result<(), String> {
+    fn elect(&mut self, at: usize) -> Result<(), Breach> {
         let servers = self.servers.len();
         let server = &mut self.servers[at];
         let (term, this) = (server.term, (at, server.process));
         let first = *self.elected.entry(term).or_insert(this);
         if first != this {
-            return Err(format!(
-                "term {term} has two leaders: {first:?} and {this:?}"
-            ));
+            return Err(format!("term {term} has two leaders: {first:?} and {this:?}").into());
         }
         for (place, (entry, committed_in)) in self.committed.iter().enumerate() {
             if *committed_in < term && server.log.get(place) != Some(entry) {
                 return Err(format!(
                     "{at} leads in term {term} without {entry:?}, which is committed"
-                ));
+                )
+                .into());
             }
         }
         server.role = Role::Leads(vec![0; servers]);
         Ok(())
     }
 
-    fn commit(&mut self, at: usize) -> Result<(), String> {
+    fn commit(&mut self, at: usize) -> Result<(), Breach> {
         let quorum = self.quorum();
         let server = &mut self.servers[at];
         let Role::Leads(matched) = &mut server.role else {
@@ -463,9 +464,9 @@ impl World {
                 None => self.committed.push((*entry, server.term)),
                 Some((known, term)) if known == entry => *term = server.term.min(*term),
                 Some((known, _)) => {
-                    return Err(format!(
-                        "{known:?} was committed, and {entry:?} in its place"
-                    ));
+                    return Err(
+                        format!("{known:?} was committed, and {entry:?} in its place").into(),
+                    );
                 }
             }
         }
@@ -493,7 +494,7 @@ fn last(log: &[Entry]) -> (u64, usize) {
 }
 
 /// What became of a walk: repairs and commits, or what was broken.
-fn walk(seed: u64, slip: Slip) -> Result<(u64, usize), String> {
+fn walk(seed: u64, slip: Slip) -> Result<(u64, usize), Breach> {
     let mut world = World::new(seed, slip);
     for _ in 0..STEPS {
         world.step()?;
@@ -531,12 +532,12 @@ impl Story {
     }
 
     /// The oldest message between these two arrives, then the answer.
-    fn talk(&mut self, from: usize, to: usize) -> Result<(), String> {
+    fn talk(&mut self, from: usize, to: usize) -> Result<(), Breach> {
         self.arrive(from, to)?;
         self.arrive(to, from)
     }
 
-    fn arrive(&mut self, from: usize, to: usize) -> Result<(), String> {
+    fn arrive(&mut self, from: usize, to: usize) -> Result<(), Breach> {
         let messages = &mut self.0.messages;
         let at = messages.iter().position(|(f, t, _)| (*f, *t) == (from, to));
         match at {
@@ -549,7 +550,7 @@ impl Story {
     }
 
     /// Campaigns, and is heard by these alone.
-    fn campaign(&mut self, at: usize, voters: &[usize]) -> Result<(), String> {
+    fn campaign(&mut self, at: usize, voters: &[usize]) -> Result<(), Breach> {
         self.0.messages.retain(|(from, ..)| *from != at);
         self.0.campaign(at);
         voters.iter().try_for_each(|voter| self.talk(at, *voter))
@@ -562,7 +563,7 @@ impl Story {
     }
 
     /// Asks these: a first time, anew when one of them is under repair, and for the log to follow.
-    fn repair(&mut self, at: usize, others: &[usize]) -> Result<(), String> {
+    fn repair(&mut self, at: usize, others: &[usize]) -> Result<(), Breach> {
         for _ in 0..3 {
             self.0.inquire(at);
             others.iter().try_for_each(|other| self.talk(at, *other))?;
@@ -573,7 +574,7 @@ impl Story {
 
 /// 3 asks 4 for its vote in term 3. Both forget it, and come back in term 2. Now 4 votes for
 /// somebody else in term 3, while its old vote reaches 3, which asks for votes in term 3 again.
-fn a_vote_outlives_its_candidate(slip: Slip) -> Result<(), String> {
+fn a_vote_outlives_its_candidate(slip: Slip) -> Result<(), Breach> {
     let mut story = Story::begin(5, slip);
     story.campaign(0, &[1, 2])?;
     story.0.lead(0, false);
@@ -597,7 +598,7 @@ fn a_vote_outlives_its_candidate(slip: Slip) -> Result<(), String> {
 
 /// 0 votes for 1 in term 3, and forgets it. It asks 2, 3 and 4, who know of term 2 only. Then 1 is
 /// elected with the votes of 0 and 2, and forgets that too.
-fn an_election_after_the_answers(slip: Slip) -> Result<(), String> {
+fn an_election_after_the_answers(slip: Slip) -> Result<(), Breach> {
     let mut story = Story::begin(5, slip);
     story.campaign(3, &[2, 4, 0, 1])?;
     story.0.messages.clear();
@@ -618,7 +619,7 @@ fn an_election_after_the_answers(slip: Slip) -> Result<(), String> {
 }
 
 /// 0 leads in term 2 and is cut off. 1 and 2 commit an entry in term 3, and forget all.
-fn a_majority_forgets(slip: Slip) -> Result<(), String> {
+fn a_majority_forgets(slip: Slip) -> Result<(), Breach> {
     let mut story = Story::begin(3, slip);
     story.campaign(0, &[1])?;
     story.campaign(1, &[2])?;
@@ -639,7 +640,7 @@ fn a_majority_forgets(slip: Slip) -> Result<(), String> {
 /// A hundred thousand random walks each do not reach these cases, so they are scripted.
 #[test]
 fn each_part_of_the_rule_is_needed() {
-    type Reported = fn(Slip) -> Result<(), String>;
+    type Reported = fn(Slip) -> Result<(), Breach>;
     let stories: [(Slip, Reported); 3] = [
         (Slip::VoteOfAnotherProcess, a_vote_outlives_its_candidate),
         (Slip::NobodyAskedAgain, an_election_after_the_answers),
