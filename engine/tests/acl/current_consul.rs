@@ -49,17 +49,6 @@ fn a_name_with_a_slash_is_read_however_it_is_escaped() {
     assert_eq!(found[0]["ServiceName"], "a%2Fb");
 }
 
-/// Go's client takes a 404 for an object that does not exist, and reports no error.
-#[test]
-fn a_read_by_an_empty_name_is_refused() {
-    let group = acl::guarded(1, json!({}));
-    for kind in ["policy", "role"] {
-        let answer = acl::get(&group[0], &format!("/v1/acl/{kind}/name/"), ROOT);
-        let expected = (400, format!("Missing {kind} Name"));
-        assert_eq!(status_and_text(&answer), expected);
-    }
-}
-
 #[test]
 fn an_unknown_token_is_told_of_the_missing_bootstrap() {
     let config = json!({"acl": {"enabled": true, "default_policy": "deny"}});

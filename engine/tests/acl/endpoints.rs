@@ -1,6 +1,6 @@
-//! Tests of authorization on every endpoint: what is allowed, the denial messages, and filtered listings.
+//! Tests of authorization that depends on stored objects, and of lists that a token may read in part.
 //!
-//! They use real servers over HTTP, configured by a file as in production.
+//! `api/matrix.rs` tests the permission of each route, and its denial messages.
 
 mod agent;
 mod catalog;

@@ -1,4 +1,4 @@
-//! Tests of ACL management: off by default, Consul's rules for tokens, policies and roles, and replication.
+//! Tests of ACL management: Consul's rules for tokens, policies and roles, and replication.
 //!
 //! They use real servers over HTTP, configured by a file as in production.
 
@@ -20,27 +20,6 @@ use crate::{
         wait_for,
     },
 };
-
-#[test]
-fn acls_are_off_by_default() {
-    let group = Group::formed(1, &[]);
-    let server = &group.servers[0];
-    for path in ["/v1/acl/tokens", "/v1/acl/policy/x", "/v1/acl/replication"] {
-        let answer = get(server, path, "whatever");
-        assert_eq!(
-            status_and_text(&answer),
-            (401, "ACL support disabled".into()),
-            "{path}"
-        );
-        assert_eq!(answer.header("x-consul-default-acl-policy"), "allow");
-    }
-    let refused = put(server, "/v1/acl/bootstrap", "", "");
-    assert_eq!(
-        status_and_text(&refused),
-        (401, "ACL support disabled".into())
-    );
-    assert!(put(server, "/v1/kv/a", "no-such-token", "1").is_true());
-}
 
 #[test]
 fn bootstrap_works_once_and_again_with_the_file() {
@@ -135,13 +114,6 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
     );
     assert!(!text.contains("Datacenters"), "{text}");
     let id = made.json()["ID"].as_str().unwrap().to_owned();
-    assert_eq!(
-        status_and_text(&put(server, "/v1/acl/policy", ROOT, &body)),
-        (
-            500,
-            "Invalid Policy: A Policy with Name \"p1\" already exists".into()
-        )
-    );
     let bad = json!({"Name": "p2", "Rules": "key \"a\" { policy = \"wirte\" }"}).to_string();
     let refused = put(server, "/v1/acl/policy", ROOT, bad);
     assert_eq!(refused.header("x-curia-error-line"), "1");
@@ -271,16 +243,6 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
             .all(|token| token["SecretID"] == "<hidden>")
     );
     assert_eq!(get(server, &path, &reader).json()["SecretID"], "<hidden>");
-    let refused = lacks(server, &reader, "'acl:write'");
-    assert_eq!(
-        status_and_text(&put(server, "/v1/acl/token", &reader, "{}")),
-        refused
-    );
-    assert_eq!(status_and_text(&delete(server, &path, &reader)), refused);
-    assert_eq!(
-        status_and_text(&get(server, "/v1/acl/tokens", "")),
-        anonymous_lacks("'acl:read'")
-    );
     // Deleting.
     assert_eq!(
         status_and_text(&delete(
@@ -294,10 +256,6 @@ fn policies_roles_and_tokens_are_kept_as_consul_keeps_them() {
         )
     );
     assert!(delete(server, &path, ROOT).is_true());
-    assert_eq!(
-        status_and_text(&delete(server, &path, ROOT)),
-        (404, "Cannot find token to delete".into())
-    );
     assert_eq!(
         status_and_text(&get(server, &path, ROOT)),
         (403, "ACL not found".into())
@@ -348,13 +306,6 @@ fn a_token_is_taken_from_the_first_place_that_has_one() {
         status(&with("/v1/kv/a", ROOT), "X-Consul-Token", &none),
         200
     );
-    // The agent's own for those who bring none.
-    let group = guarded(
-        1,
-        json!({"tokens": {"initial_management": ROOT, "default": ROOT}}),
-    );
-    let server = &group.servers[0];
-    assert!(put(server, "/v1/kv/a", "", "1").is_true());
 }
 
 #[test]
@@ -607,15 +558,6 @@ fn the_servers_own_tokens_change_while_it_runs_under_old_and_new_names() {
 fn tokens_of_the_server_that_cannot_be_set_are_refused_in_consuls_words() {
     let group = guarded(1, json!({}));
     let server = &group.servers[0];
-    assert_eq!(
-        set_own(server, "made-up", ROOT, "x"),
-        (404, "Token \"made-up\" is unknown".into())
-    );
-    let reader = bearer(server, "reader", "agent \"s1\" { policy = \"read\" }");
-    assert_eq!(
-        set_own(server, "default", &reader, "x"),
-        lacks(server, &reader, "'agent:write' on \"s1\"")
-    );
     for (body, why) in [
         ("", "Request decode failed: "),
         ("[]", "Request decode failed: "),
@@ -630,12 +572,6 @@ fn tokens_of_the_server_that_cannot_be_set_are_refused_in_consuls_words() {
     assert_eq!((status, &why[..18]), (400, "Token of 513 bytes"));
     let (status, why) = set_own(server, "agent_recovery", ROOT, "null");
     assert_eq!((status, &why[..25]), (400, "Token holds a placeholder"));
-    assert_eq!(get(server, "/v1/agent/token/default", ROOT).status, 405);
-    let group = Group::formed(1, &[]);
-    assert_eq!(
-        set_own(&group.servers[0], "default", "", "x"),
-        (401, "ACL support disabled".into())
-    );
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::{
     cluster,
     cluster::{
         PATIENCE,
-        acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, status_and_text},
+        acl::{ROOT, bearer, delete, get, guarded, status_and_text},
         check,
         group::Group,
         server::Server,
@@ -211,15 +211,9 @@ fn requests_for_the_log_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn the_log_stream_needs_agent_read_and_ends_when_that_is_revoked() {
+fn the_log_stream_ends_when_its_token_is_revoked() {
     let group = guarded(1, serde_json::json!({}));
     let server = &group.servers[0];
-    for path in ["/v1/agent/monitor", "/v1/agent/metrics/stream"] {
-        assert_eq!(
-            status_and_text(&get(server, path, "")),
-            anonymous_lacks("'agent:read' on \"s1\"")
-        );
-    }
     let reader = bearer(server, "reader", "agent \"s1\" { policy = \"read\" }");
     let path = format!("/v1/agent/monitor?loglevel=debug&token={reader}");
     let mut log = Following::of(server, &path);

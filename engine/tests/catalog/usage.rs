@@ -8,10 +8,7 @@ use crate::{
     cluster,
     cluster::{
         PATIENCE,
-        acl::{
-            ROOT, anonymous_lacks, bearer, configured, delete, get, guarded, put, register_as_root,
-            status_and_text,
-        },
+        acl::{configured, delete, get, put, register_as_root},
         check,
         http::Http,
         server::Server,
@@ -196,33 +193,4 @@ fn counts_are_waited_for() {
         });
     }
     assert!(server.metric("consul.raft.commitNumLogs") >= 1.0);
-}
-
-#[test]
-fn counts_are_for_operators() {
-    let group = guarded(1, json!({}));
-    let server = &group[0];
-    let path = "/v1/operator/usage";
-    let operator = bearer(server, "operator", "operator = \"read\"");
-    assert_eq!(get(server, path, &operator).status, 200);
-    assert_eq!(
-        status_and_text(&get(server, path, "")),
-        anonymous_lacks("'operator:read'")
-    );
-    let answer = put(server, path, ROOT, "");
-    assert_eq!(
-        status_and_text(&answer),
-        (405, "method PUT not allowed".into())
-    );
-    assert_eq!(
-        status_and_text(&get(
-            server,
-            "/v1/operator/usage?stale&consistent",
-            &operator
-        )),
-        (
-            400,
-            "Cannot specify ?stale with ?consistent, conflicting semantics.".into()
-        )
-    );
 }

@@ -1,52 +1,13 @@
-//! Tests of authorization for the endpoints of the agent and the operator.
+//! Tests of authorization for the services, checks and lists of the agent.
 
 use serde_json::{Value, json};
 
 use super::all;
 use crate::cluster::{
     self,
-    acl::{ROOT, anonymous_lacks, bearer, get, guarded, lacks, put, status_and_text},
+    acl::{ROOT, bearer, get, guarded, lacks, put, status_and_text},
     wait_for,
 };
-
-#[test]
-fn the_agents_and_operators_endpoints_are_guarded() {
-    let group = guarded(1, json!({}));
-    let server = &group.servers[0];
-    let agent = bearer(server, "agent", "agent \"s1\" { policy = \"read\" }");
-    let operator = bearer(server, "operator", "operator = \"read\"");
-    assert_eq!(get(server, "/v1/agent/version", "").status, 200);
-    for path in ["/v1/agent/self", "/v1/agent/metrics"] {
-        assert_eq!(get(server, path, &agent).status, 200, "{path}");
-        assert_eq!(
-            status_and_text(&get(server, path, "")),
-            anonymous_lacks("'agent:read' on \"s1\""),
-            "{path}"
-        );
-    }
-    // The header does not tell whether a hidden member matches.
-    for name in ["s1", "other"] {
-        let path = format!("/v1/agent/members?filter=Name=={name}");
-        let members = get(server, &path, &agent);
-        assert_eq!(members.json(), json!([]));
-        assert_eq!(members.header("x-consul-results-filtered-by-acls"), "true");
-    }
-    let reload = lacks(server, &agent, "'agent:write' on \"s1\"");
-    assert_eq!(
-        status_and_text(&put(server, "/v1/agent/reload", &agent, "")),
-        reload
-    );
-    assert_eq!(put(server, "/v1/agent/reload", ROOT, "").status, 200);
-    let path = "/v1/operator/raft/configuration";
-    assert_eq!(get(server, path, &operator).status, 200);
-    assert_eq!(
-        status_and_text(&get(server, path, "")),
-        anonymous_lacks("'operator:read'")
-    );
-    for path in ["/v1/status/leader", "/v1/status/peers"] {
-        assert_eq!(get(server, path, "").status, 200, "{path}");
-    }
-}
 
 #[test]
 fn the_lists_of_the_agent_show_and_tell_nothing_hidden() {
@@ -74,6 +35,13 @@ fn the_lists_of_the_agent_show_and_tell_nothing_hidden() {
             assert_eq!(rows.header(FILTERED), "true", "{path}");
             assert_ne!(get(server, &path, ROOT).header(FILTERED), "true", "{path}");
         }
+    }
+    // The header does not tell whether a hidden member matches.
+    for name in ["s1", "other"] {
+        let path = format!("/v1/agent/members?filter=Name=={name}");
+        let members = get(server, &path, &web);
+        assert_eq!(members.json(), json!([]));
+        assert_eq!(members.header(FILTERED), "true");
     }
     for (name, token, shown) in [
         ("", ROOT, &["web", "db"][..]),
@@ -108,10 +76,6 @@ fn services_of_the_agent_are_guarded_by_their_names() {
         )
     };
     assert_eq!(
-        status_and_text(&register(t, json!({"Name": "db", "ID": "db-1"}))),
-        of_db
-    );
-    assert_eq!(
         register(ROOT, json!({"Name": "db", "ID": "db-1"})).status,
         200
     );
@@ -121,40 +85,13 @@ fn services_of_the_agent_are_guarded_by_their_names() {
         status_and_text(&register(t, json!({"Name": "web", "ID": "db-1"}))),
         of_db
     );
-    // What it sees.
-    let services = get(server, "/v1/agent/services", t);
-    let ids: Vec<_> = services
-        .json()
-        .as_object()
-        .unwrap()
-        .keys()
-        .cloned()
-        .collect();
-    assert_eq!(ids, ["web-1"], "{}", services.text());
-    assert_eq!(services.header("x-consul-results-filtered-by-acls"), "true");
-    assert_eq!(get(server, "/v1/agent/services", "").json(), json!({}));
-    let checks = get(server, "/v1/agent/checks", t).json();
-    assert!(
-        checks.as_object().unwrap().contains_key("web-ttl"),
-        "{checks}"
-    );
-    assert_eq!(get(server, "/v1/agent/service/web-1", t).status, 200);
-    let read_db = denied("'service:read' on \"db\"");
+    let services = get(server, "/v1/agent/services", t).json();
     assert_eq!(
-        status_and_text(&get(server, "/v1/agent/service/db-1", t)),
-        read_db
+        Vec::from_iter(services.as_object().unwrap().keys()),
+        ["web-1"]
     );
-    assert_eq!(
-        status_and_text(&get(server, "/v1/agent/health/service/name/db", t)),
-        read_db
-    );
-    assert_eq!(
-        status_and_text(&get(server, "/v1/agent/health/service/id/db-1", t)),
-        read_db
-    );
-    assert_eq!(all(&get(server, "/v1/agent/members", t), &["Name"]), ["s1"]);
-    assert_eq!(get(server, "/v1/agent/members", "").json(), json!([]));
-    // What it may change.
+
+    // A check of a service needs the permission for that service.
     assert_eq!(
         put(server, "/v1/agent/check/pass/web-ttl", t, "").status,
         200
@@ -170,39 +107,20 @@ fn services_of_the_agent_are_guarded_by_their_names() {
         )),
         of_db
     );
-    assert_eq!(
-        status_and_text(&check(json!({"Name": "e", "TTL": "60s"}))),
-        of_node
-    );
     let own = json!({"Name": "of-node", "TTL": "60s"}).to_string();
     assert_eq!(
         put(server, "/v1/agent/check/register", ROOT, own).status,
         200
     );
-    for verb in ["pass", "warn", "fail", "deregister"] {
-        let path = format!("/v1/agent/check/{verb}/of-node");
-        assert_eq!(
-            status_and_text(&put(server, &path, t, "")),
-            of_node,
-            "{verb}"
-        );
-    }
-    // Nor does a check become one's own by being registered again.
+    // A check of the node does not become one's own by being registered again.
     assert_eq!(
         status_and_text(&check(
             json!({"Name": "of-node", "ServiceID": "web-1", "TTL": "60s"})
         )),
         of_node
     );
-    for path in [
-        "/v1/agent/service/deregister/db-1",
-        "/v1/agent/service/maintenance/db-1?enable=true",
-    ] {
-        assert_eq!(status_and_text(&put(server, path, t, "")), of_db);
-    }
-    let maintain = "/v1/agent/maintenance?enable=true";
-    assert_eq!(status_and_text(&put(server, maintain, t, "")), of_node);
     // The request's token is used to sync the change to the catalog.
+    let maintain = "/v1/agent/maintenance?enable=true";
     assert_eq!(put(server, maintain, ROOT, "").status, 200);
     wait_for("the catalog shows maintenance", || {
         let checks = get(server, "/v1/health/node/s1", ROOT);
@@ -213,9 +131,5 @@ fn services_of_the_agent_are_guarded_by_their_names() {
     assert_eq!(
         put(server, "/v1/agent/service/deregister/none", t, "").status,
         404
-    );
-    assert_eq!(
-        put(server, "/v1/agent/service/deregister/web-1", t, "").status,
-        200
     );
 }

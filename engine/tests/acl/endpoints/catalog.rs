@@ -4,10 +4,7 @@ use serde_json::{Value, json};
 
 use super::all;
 use crate::cluster::{
-    acl::{
-        ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, register_as_root,
-        status_and_text,
-    },
+    acl::{ROOT, bearer, get, guarded, lacks, put, register_as_root, status_and_text},
     http::Answer,
     server::Server,
 };
@@ -30,95 +27,39 @@ fn register(server: &Server, node: &str, service: &str) {
 fn sessions_and_config_entries_are_guarded_by_their_names() {
     let group = guarded(1, json!({}));
     let server = &group.servers[0];
-    let secret = bearer(
-        server,
-        "p",
-        r#"session "n1" { policy = "write" } service "web" { policy = "write" } mesh = "read""#,
-    );
-    let t = secret.as_str();
-    // Sessions: the node counts, whether or not it is there.
-    let denied = |what: &str| lacks(server, t, what);
-    let create = |token: &str, node: &str| {
-        put(
-            server,
-            "/v1/session/create",
-            token,
-            json!({ "Node": node }).to_string(),
-        )
-    };
-    assert_eq!(
-        status_and_text(&create(t, "n2")),
-        denied("'session:write' on \"n2\"")
-    );
-    assert_eq!(
-        status_and_text(&put(server, "/v1/session/create", t, "")),
-        denied("'session:write' on \"s1\"")
-    );
-    let allowed = create(t, "n1");
-    assert_eq!(
-        status_and_text(&allowed),
-        (500, "apply failed: Missing node registration".into())
-    );
-    let twice = put(
-        server,
-        "/v1/session/create",
-        t,
-        r#"{"Node": "n1", "node": "n2"}"#,
-    );
+    let rules = r#"session "n1" { policy = "write" } service "web" { policy = "read" }"#;
+    let t = &bearer(server, "p", rules);
+
+    // The node counts, whether or not it is there.
+    let create = |body: &str| status_and_text(&put(server, "/v1/session/create", t, body));
+    assert_eq!(create(""), lacks(server, t, "'session:write' on \"s1\""));
+    let missing = (500, "apply failed: Missing node registration".into());
+    assert_eq!(create(r#"{"Node": "n1"}"#), missing);
     // As in Go, the last value is used, and that is the one that is authorized.
-    assert_eq!(
-        status_and_text(&twice),
-        lacks(server, t, "'session:write' on \"n2\"")
-    );
-    assert_eq!(get(server, "/v1/session/list", t).json(), json!([]));
-    // Config entries.
-    let entry = |kind: &str, name: &str| json!({"Kind": kind, "Name": name}).to_string();
-    assert!(put(server, "/v1/config", t, entry("service-defaults", "web")).is_true());
-    assert_eq!(
-        status_and_text(&put(
-            server,
-            "/v1/config",
-            t,
-            entry("service-defaults", "db")
-        )),
-        denied("'service:write' on \"db\"")
-    );
-    assert_eq!(
-        status_and_text(&put(
-            server,
-            "/v1/config",
-            t,
-            entry("proxy-defaults", "global")
-        )),
-        denied("'mesh:write'")
-    );
-    assert!(put(server, "/v1/config", ROOT, entry("service-defaults", "db")).is_true());
-    let list = get(server, "/v1/config/service-defaults", t);
-    let names: Vec<_> = list
-        .json()
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|e| e["Name"].clone())
-        .collect();
-    assert_eq!(names, [json!("web")]);
-    assert_eq!(list.header("x-consul-results-filtered-by-acls"), "true");
-    assert_eq!(
-        get(server, "/v1/config/service-defaults/web", t).status,
-        200
-    );
-    assert_eq!(
-        status_and_text(&get(server, "/v1/config/service-defaults/db", t)),
-        denied("'service:read' on \"db\"")
-    );
-    assert_eq!(
-        status_and_text(&delete(server, "/v1/config/service-defaults/db", t)),
-        denied("'service:write' on \"db\"")
-    );
-    assert_eq!(
-        delete(server, "/v1/config/service-defaults/web", t).status,
-        200
-    );
+    let refused = lacks(server, t, "'session:write' on \"n2\"");
+    assert_eq!(create(r#"{"Node": "n1", "node": "n2"}"#), refused);
+
+    let [own, others] = ["n1", "n2"].map(|node| {
+        register(server, node, "web");
+        let body = json!({"Node": node, "Checks": []}).to_string();
+        let created = put(server, "/v1/session/create", ROOT, body).json();
+        created["ID"].as_str().expect("an id").to_owned()
+    });
+    let destroy = format!("/v1/session/destroy/{others}");
+    assert_eq!(status_and_text(&put(server, &destroy, t, "")), refused);
+    assert!(all(&get(server, "/v1/session/list", ROOT), &["ID"]).contains(&others));
+    for name in ["web", "db"] {
+        let entry = json!({"Kind": "service-defaults", "Name": name}).to_string();
+        assert!(put(server, "/v1/config", ROOT, entry).is_true());
+    }
+    for (path, field, shown) in [
+        ("/v1/session/list", "ID", &*own),
+        ("/v1/config/service-defaults", "Name", "web"),
+    ] {
+        let list = get(server, path, t);
+        assert_eq!(all(&list, &[field]), [shown]);
+        assert_eq!(list.header("x-consul-results-filtered-by-acls"), "true");
+    }
 }
 
 #[test]
@@ -158,12 +99,6 @@ fn of_the_catalog_only_what_may_be_seen_is_shown() {
         let whole = get(server, path, ROOT);
         assert!(!reported(&whole), "{path}");
         assert!(all(&whole, field).len() > expected.len(), "{path}");
-        let nobody = get(server, path, "");
-        assert_eq!(
-            (nobody.text(), reported(&nobody)),
-            ("[]".into(), false),
-            "{path}"
-        );
     }
     // The ACL filter runs before the request's filter. Otherwise the indication that results were
     // removed would leak information about hidden ones.
@@ -209,10 +144,6 @@ fn of_the_catalog_only_what_may_be_seen_is_shown() {
     assert_eq!((hidden.text(), reported(&hidden)), ("null".into(), true));
     let list = see("/v1/catalog/node-services/n1").json();
     assert_eq!(list["Services"].as_array().unwrap().len(), 1);
-    assert_eq!(
-        get(server, "/v1/catalog/datacenters", "").json(),
-        json!(["dc1"])
-    );
     // What is left keeps its bytes.
     let whole = get(server, "/v1/catalog/node/n1", ROOT).json();
     assert_eq!(node.json()["Services"]["web-1"], whole["Services"]["web-1"]);
@@ -288,8 +219,6 @@ fn the_catalog_is_changed_by_those_who_own_what_they_change() {
     ] {
         assert_eq!(write("register", token, body.clone()), *expected, "{body}");
     }
-    let nobodys = write("register", "", service("web", "web-3"));
-    assert_eq!(nobodys, anonymous_lacks("'service:write' on \"web\""));
     for (token, body, expected) in [
         (&web, json!({"Node": "n1", "ServiceID": "db-1"}), &of_db),
         (&web, json!({"Node": "n1", "CheckID": "db-up"}), &of_db),
@@ -307,48 +236,6 @@ fn the_catalog_is_changed_by_those_who_own_what_they_change() {
             "{body}"
         );
     }
-}
-
-#[test]
-fn sessions_of_nodes_are_seen_and_ended_by_those_who_may() {
-    let group = guarded(1, json!({}));
-    let server = &group.servers[0];
-    register(server, "n1", "web");
-    register(server, "n2", "web");
-    let t = bearer(server, "p", "session \"n1\" { policy = \"write\" }");
-    let create = |token: &str, node: &str| {
-        let body = json!({"Node": node, "Checks": []}).to_string();
-        put(server, "/v1/session/create", token, body)
-    };
-    let own = create(&t, "n1").json()["ID"]
-        .as_str()
-        .expect("an id")
-        .to_owned();
-    let others = create(ROOT, "n2").json()["ID"]
-        .as_str()
-        .expect("an id")
-        .to_owned();
-    let list = get(server, "/v1/session/list", &t);
-    assert_eq!(all(&list, &["ID"]), std::slice::from_ref(&own));
-    assert_eq!(list.header("x-consul-results-filtered-by-acls"), "true");
-    assert_eq!(
-        get(server, &format!("/v1/session/info/{others}"), &t).text(),
-        "[]"
-    );
-    assert_eq!(get(server, "/v1/session/node/n2", &t).text(), "[]");
-    let refused = lacks(server, &t, "'session:write' on \"n2\"");
-    for verb in ["renew", "destroy"] {
-        let path = |id: &str| format!("/v1/session/{verb}/{id}");
-        assert_eq!(
-            status_and_text(&put(server, &path(&others), &t, "")),
-            refused
-        );
-        assert_eq!(put(server, &path(&own), &t, "").status, 200);
-    }
-    assert_eq!(
-        all(&get(server, "/v1/session/list", ROOT), &["ID"]),
-        [others]
-    );
 }
 
 #[test]

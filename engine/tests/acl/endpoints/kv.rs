@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::watches::Watch;
 use crate::cluster::{
     self,
-    acl::{ROOT, anonymous_lacks, bearer, delete, get, guarded, lacks, put, status_and_text},
+    acl::{ROOT, bearer, delete, get, guarded, lacks, put, status_and_text},
     http::Answer,
     wait_for,
 };
@@ -23,33 +23,10 @@ fn keys_are_read_written_and_listed_as_the_rules_say() {
     let t = secret.as_str();
     let denied = |what: &str, key: &str| lacks(server, t, &format!("'key:{what}' on \"{key}\""));
     // Single keys.
-    assert_eq!(get(server, "/v1/kv/app/a?raw", t).text(), "app/a");
     assert_eq!(get(server, "/v1/kv/app/none", t).status, 404);
     assert_eq!(
         status_and_text(&get(server, "/v1/kv/app/secret/x", t)),
         denied("read", "app/secret/x")
-    );
-    assert_eq!(
-        status_and_text(&get(server, "/v1/kv/else", t)),
-        denied("read", "else")
-    );
-    assert!(put(server, "/v1/kv/app/c", t, "1").is_true());
-    assert_eq!(
-        status_and_text(&put(server, "/v1/kv/other", t, "1")),
-        denied("write", "other")
-    );
-    assert_eq!(
-        status_and_text(&delete(server, "/v1/kv/other", t)),
-        denied("write", "other")
-    );
-    assert!(delete(server, "/v1/kv/app/c", t).is_true());
-    assert_eq!(
-        status_and_text(&get(server, "/v1/kv/app/a", "")),
-        anonymous_lacks("'key:read' on \"app/a\"")
-    );
-    assert_eq!(
-        status_and_text(&get(server, "/v1/kv/app/a", "no-such")),
-        (403, "ACL not found".into())
     );
     // Listings leave out what is hidden, and say so to whom brought a token.
     let reported = "x-consul-results-filtered-by-acls";
@@ -86,8 +63,6 @@ fn keys_are_read_written_and_listed_as_the_rules_say() {
         get(server, "/v1/kv/app/secret/x?raw&recurse", t).status,
         404
     );
-    let nobody = get(server, "/v1/kv/?recurse", "");
-    assert_eq!((nobody.status, nobody.header(reported)), (404, ""));
     // A prefix may be deleted if nothing under it is refused.
     assert_eq!(
         status_and_text(&delete(server, "/v1/kv/app/?recurse", t)),

@@ -158,6 +158,22 @@ impl World {
         }
     }
 
+    /// Notes a response that has not this status and this body; see [`row::Wrong::says`].
+    fn expect_refusal(
+        &mut self,
+        request: &Filled,
+        who: &str,
+        expected: (u16, &str),
+        answer: &Answer,
+    ) {
+        let (status, says) = expected;
+        if says.contains('…') {
+            self.expect(request, who, (status, says.trim_matches('…')), answer);
+        } else if (answer.status, &*answer.text()) != expected {
+            self.wrong(request, who, &format!("{status} {says:?}"), answer);
+        }
+    }
+
     /// Does it what it is there for, also for who sends a parameter that nobody here knows?
     pub fn is_there(&mut self, row: &Row) {
         if !row.only_denied {
@@ -185,7 +201,7 @@ impl World {
                 body => body,
             });
             let answer = self.ask(&request, ROOT);
-            self.expect(&request, "root", (wrong.status, wrong.says), &answer);
+            self.expect_refusal(&request, "root", (wrong.status, wrong.says), &answer);
         }
         if !row.route.1.starts_with("/v1/") || row.only_denied {
             return;
@@ -221,7 +237,7 @@ impl World {
                 let mut request = self.fill(row);
                 request.path = with(&request.path, query);
                 let answer = self.ask(&request, ROOT);
-                self.expect(&request, "root", (status, says), &answer);
+                self.expect_refusal(&request, "root", (status, says), &answer);
             }
         }
         if row.json {
@@ -276,7 +292,7 @@ impl World {
                 "OPTIONS" => (200, String::new()),
                 _ => (405, format!("method {method} not allowed")),
             };
-            self.expect(&request, "nobody", (expected.0, &expected.1), &answer);
+            self.expect_refusal(&request, "nobody", (expected.0, &expected.1), &answer);
             if answer.header("allow") != allow {
                 let got = format!("Allow: {allow}, got {:?}", answer.header("allow"));
                 self.wrong(&request, "nobody", &got, &answer);

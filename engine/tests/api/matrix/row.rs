@@ -22,7 +22,7 @@ pub struct Wrong {
     pub path: &'static str,
     pub body: &'static str,
     pub status: u16,
-    /// What the answer contains.
+    /// The body. If it starts or ends with `…`, the rest is a part of the body.
     pub says: &'static str,
 }
 

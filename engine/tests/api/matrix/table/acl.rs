@@ -5,7 +5,7 @@ use super::super::row::{Ask, Row, put, row};
 const RULE: &str = "acl = \"$A\"";
 const READ: &str = "'acl:read'";
 const WRITE: &str = "'acl:write'";
-const NO_UUID: &str = "lookup: index error: UUID must be 36 characters";
+const NO_UUID: &str = "…lookup: index error: UUID must be 36 characters";
 
 const KEY: Ask = put("/v1/kv/elsewhere", "$N");
 const TOKEN: Ask = put("/v1/acl/token", "{\"Description\": \"d\"}");
@@ -78,7 +78,7 @@ fn tokens() -> Vec<Row> {
             .refuses_body(
                 "{\"Polices\": []}",
                 400,
-                "Token decoding failed: unknown field",
+                "Token decoding failed: unknown field…",
             )
             .refuses_body(
                 "{\"AccessorID\": \"x\"}",
@@ -88,9 +88,9 @@ fn tokens() -> Vec<Row> {
             .refuses_body(
                 "{\"ExpirationTTL\": \"1s\"}",
                 500,
-                "cannot be less than 1m0s",
+                "…cannot be less than 1m0s…",
             )
-            .refuses_body("{\"Policies\": [{\"Name\": \"none\"}]}", 500, "none"),
+            .refuses_body("{\"Policies\": [{\"Name\": \"none\"}]}", 500, "…none…"),
         row("GET", "/v1/acl/token/{id}", "/v1/acl/token/$ID")
             .after(TOKEN)
             .gives(200, "\"AccessorID\":\"$ID\"")
@@ -148,7 +148,7 @@ fn tokens() -> Vec<Row> {
         .refuses(
             "/v1/acl/token/a0000000-0000-4000-8000-000000000000/explain?resource=kv",
             400,
-            "Invalid resource \"kv\": give one of acl, agent,",
+            "Invalid resource \"kv\": give one of acl, agent,…",
         )
         .refuses("/v1/acl/token/x/explain", 500, NO_UUID),
     ]
@@ -165,7 +165,7 @@ fn policies() -> Vec<Row> {
             .gives(200, "\"Name\":\"made-$N\"")
             .writes(RULE, WRITE)
             .refuses_body("{}", 500, "Invalid Policy: no Name is set")
-            .refuses_body("{\"Name\": \"a b\"}", 500, "Invalid Policy: invalid Name.")
+            .refuses_body("{\"Name\": \"a b\"}", 500, "Invalid Policy: invalid Name.…")
             .refuses_body(
                 "{\"Name\": \"global-management\"}",
                 500,
@@ -174,7 +174,7 @@ fn policies() -> Vec<Row> {
             .refuses_body(
                 "{\"Name\": \"x\", \"Rules\": \"kee\"}",
                 500,
-                "Failed to parse ACL rules: ",
+                "Failed to parse ACL rules: …",
             )
             .refuses_body(
                 "{\"Name\": \"x\", \"ID\": \"a0000000-0000-4000-8000-000000000000\"}",
@@ -185,7 +185,9 @@ fn policies() -> Vec<Row> {
             .gives(200, "\"Rules\":")
             .blocks(POLICY, KEY)
             .reads(RULE, READ)
-            .refuses("/v1/acl/policy/name/none", 404, "Requested policy does not exist"),
+            // Go's client would take a 404 for a policy that does not exist, and report no error.
+            .refuses("/v1/acl/policy/name/", 400, "Missing policy Name")
+            .refuses("/v1/acl/policy/name/none", 404, "Requested policy does not exist…"),
         row("GET", "/v1/acl/policy/{id}", "/v1/acl/policy/$ID")
             .after(POLICY)
             .gives(200, "\"ID\":\"$ID\"")
@@ -232,7 +234,7 @@ fn roles() -> Vec<Row> {
             .gives(200, "\"Name\":\"made-$N\"")
             .writes(RULE, WRITE)
             .refuses_body("{}", 500, "Invalid Role: no Name is set")
-            .refuses_body("{\"Name\": \"a b\"}", 500, "Invalid Role: invalid Name."),
+            .refuses_body("{\"Name\": \"a b\"}", 500, "Invalid Role: invalid Name.…"),
         row(
             "GET",
             "/v1/acl/role/name/{name}",
@@ -242,10 +244,11 @@ fn roles() -> Vec<Row> {
         .gives(200, "\"ID\":\"$ID\"")
         .blocks(ROLE, KEY)
         .reads(RULE, READ)
+        .refuses("/v1/acl/role/name/", 400, "Missing role Name")
         .refuses(
             "/v1/acl/role/name/none",
             404,
-            "Requested role does not exist",
+            "Requested role does not exist…",
         ),
         row("GET", "/v1/acl/role/{id}", "/v1/acl/role/$ID")
             .after(ROLE)

@@ -19,10 +19,10 @@ const AGENT: &str = "agent \"s1\" { policy = \"$A\" }";
 const OF_AGENT: &str = "'agent:read' on \"s1\"";
 const CHANGES_AGENT: &str = "'agent:write' on \"s1\"";
 const OPERATOR: &str = "operator = \"$A\"";
-const NO_SERVICE: &str = "Unknown service ID \"none\"";
-const NO_CHECK: &str = "Unknown check ID \"none\"";
+const NO_SERVICE: &str = "Unknown service ID \"none\"…";
+const NO_CHECK: &str = "Unknown check ID \"none\"…";
 
-const FILTER: &str = "Failed to create boolean expression evaluator: ";
+const FILTER: &str = "Failed to create boolean expression evaluator: …";
 
 pub fn rows() -> Vec<Row> {
     [own(), services(), checks(), events()].concat()
@@ -117,7 +117,7 @@ fn services() -> Vec<Row> {
         .refuses_body(
             "{\"Name\": \"x\", \"Check\": {\"Shell\": \"rm\"}}",
             400,
-            "script checks are not supported",
+            "…script checks are not supported…",
         ),
         row("GET", "/v1/agent/services", "/v1/agent/services")
             .after(WEB)
@@ -153,7 +153,11 @@ fn services() -> Vec<Row> {
         .after(WEB)
         .gives(200, "\"AggregatedStatus\":\"passing\"")
         .reads(SEE_WEB, OF_WEB)
-        .refuses("/v1/agent/health/service/id/none", 404, "\"Service\":null")
+        .refuses(
+            "/v1/agent/health/service/id/none",
+            404,
+            "…\"Service\":null…",
+        )
         .refuses("/v1/agent/health/service/id/", 400, "Missing serviceID"),
         // The text format requires the same permission as JSON.
         row(
@@ -310,7 +314,11 @@ fn events() -> Vec<Row> {
                 "'event:write' on \"deploy\"",
             )
             .refuses("/v1/event/fire/", 400, "Missing name")
-            .refuses("/v1/event/fire/deploy?node=(", 400, "Invalid node filter: "),
+            .refuses(
+                "/v1/event/fire/deploy?node=(",
+                400,
+                "Invalid node filter: …",
+            ),
         row("GET", "/v1/event/list", "/v1/event/list?name=deploy")
             .after(FIRE)
             .gives(200, "\"Name\":\"deploy\"")

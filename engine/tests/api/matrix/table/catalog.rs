@@ -42,7 +42,7 @@ const CRITICAL: Ask = register(
 const NODE: &str = "node \"n1\" { policy = \"$A\" }";
 pub const WEB_ON_NODE: &str =
     "node \"n1\" { policy = \"$A\" } service_prefix \"web\" { policy = \"$A\" }";
-const FILTER: &str = "Failed to create boolean expression evaluator: ";
+const FILTER: &str = "Failed to create boolean expression evaluator: …";
 
 /// What is there before anything is asked.
 pub const BEFORE: &[Ask] = &[
@@ -84,7 +84,11 @@ fn summaries() -> Vec<Row> {
             .gives(200, "\"Name\":\"web\"")
             .blocks(CHECK_OF_WEB, NEW_KEY)
             .hides(WEB_ON_NODE, 200, "[]")
-            .refuses("/v1/internal/ui/services?filter=x", 400, "take no ?filter="),
+            .refuses(
+                "/v1/internal/ui/services?filter=x",
+                400,
+                "…take no ?filter=…",
+            ),
     ]
 }
 
@@ -98,7 +102,27 @@ fn catalog() -> Vec<Row> {
                 "'node:write' on \"reg\"",
             )
             .refuses_body("{\"Address\": \"10.0.0.9\"}", 500, "Must provide node")
-            .refuses_body("{\"Node\": \"reg\"}", 500, "Must provide address")
+            .refuses_body(
+                "{\"Node\": \"reg\"}",
+                500,
+                "Must provide address if SkipNodeUpdate is not set",
+            )
+            .refuses_body(
+                r#"{"Node": "reg", "Address": "a", "ID": "x"}"#,
+                500,
+                "Bad node ID: uuid string is wrong length",
+            )
+            .refuses_body(
+                r#"{"Node": "reg", "Address": "a", "Service": {"ID": "x"}}"#,
+                500,
+                "Must provide service name (Service.Service) when service ID is provided",
+            )
+            .refuses_body(
+                r#"{"Node": "reg", "Address": "a", "Check": {"CheckID": "c", "ServiceID": "x"}}"#,
+                500,
+                "failed inserting check: Missing service registration on node \"reg\"",
+            )
+            .refuses_body("[]", 400, "Request decode failed: …")
             .refuses_body(
                 "{\"Node\": \"reg\", \"Address\": \"10.0.0.9\", \"Datacenter\": \"elsewhere\"}",
                 500,
@@ -131,7 +155,16 @@ fn catalog() -> Vec<Row> {
             .gives(200, "\"Node\":\"n1\"")
             .blocks(NEW_NODE, NEW_KEY)
             .hides(NODE, 200, "[]")
-            .refuses("/v1/catalog/nodes?filter=made-up%20%3D%3D%201", 500, FILTER),
+            .refuses(
+                "/v1/catalog/nodes?filter=Nope%3D%3D1",
+                500,
+                "Failed to create boolean expression evaluator: Selector \"Nope\" is not valid",
+            )
+            .refuses(
+                "/v1/catalog/unknown",
+                404,
+                "Invalid URL path: not a recognized HTTP API endpoint\n",
+            ),
         row("GET", "/v1/catalog/services", "/v1/catalog/services")
             .gives(200, "\"web\":[")
             .blocks(NEW_SERVICE, NEW_NODE)

@@ -23,7 +23,11 @@ fn sessions() -> Vec<Row> {
             .json(SESSION.body)
             .gives(200, "\"ID\":")
             .writes(RULE, WRITE)
-            .refuses_body("{\"Node\": \"none\"}", 500, "Missing node registration")
+            .refuses_body(
+                "{\"Node\": \"none\"}",
+                500,
+                "apply failed: Missing node registration",
+            )
             .refuses_body(
                 "{\"TTL\": \"1s\"}",
                 500,
@@ -38,7 +42,7 @@ fn sessions() -> Vec<Row> {
             .refuses_body(
                 "{\"Node\": \"n1\", \"NodeChecks\": [\"none\"]}",
                 500,
-                "Missing check 'none' registration",
+                "apply failed: Missing check 'none' registration",
             ),
         row("PUT", "/v1/session/destroy/{id}", "/v1/session/destroy/$ID")
             .after(SESSION)
@@ -63,11 +67,11 @@ fn sessions() -> Vec<Row> {
                 200,
                 "{\"Sessions\":[],",
             )
-            .refuses("/v1/session/ended?key=", 400, "Invalid key of 0 bytes")
+            .refuses("/v1/session/ended?key=", 400, "Invalid key of 0 bytes…")
             .refuses(
                 "/v1/session/ended?session=a0000000-0000-4000-8000-0000000000000",
                 400,
-                "Invalid session of 37 bytes",
+                "Invalid session of 37 bytes…",
             ),
         row("GET", "/v1/session/ended", "/v1/session/ended?key=lost")
             .gives(200, "\"Keys\":[\"lost\"]")
@@ -117,12 +121,12 @@ fn config() -> Vec<Row> {
             .refuses_body(
                 "{}",
                 400,
-                "Request decoding failed: Payload does not contain a kind",
+                "Request decoding failed: Payload does not contain a kind…",
             )
             .refuses_body(
                 "{\"Kind\": \"service-default\", \"Name\": \"a\"}",
                 400,
-                "invalid config entry kind: service-default",
+                "…invalid config entry kind: service-default…",
             ),
         row("PUT", "/v1/config", "/v1/config")
             .json("{\"Kind\": \"proxy-defaults\", \"Name\": \"global\"}")
@@ -180,7 +184,7 @@ fn config() -> Vec<Row> {
         .refuses(
             "/v1/config/service-defaults/web?cas=x",
             400,
-            "Error parsing cas value",
+            "Error parsing cas value…",
         ),
     ]
 }
@@ -201,7 +205,7 @@ fn itself() -> Vec<Row> {
         .refuses(
             "/v1/operator/raft/activity?after=x",
             400,
-            "Invalid after value \"x\"",
+            "Invalid after value \"x\"…",
         ),
         row("GET", "/v1/operator/events", "/v1/operator/events")
             .gives(200, "\"Kind\":\"election\"")
@@ -229,7 +233,7 @@ fn itself() -> Vec<Row> {
         .refuses(
             "/v1/operator/raft/peer",
             400,
-            "Must specify either ?id with the server's ID or ?address",
+            "Must specify either ?id with the server's ID or ?address…",
         )
         .refuses(
             "/v1/operator/raft/peer?id=a&address=b",
@@ -289,9 +293,9 @@ fn itself() -> Vec<Row> {
         .refuses(
             "/v1/operator/autopilot/may-stop",
             400,
-            "Must specify either ?node",
+            "Must specify either ?node…",
         ),
-        // What is in it, and that it comes back: `api/gotchas.rs`.
+        // `backup/restore.rs` tests what is in it, and that it comes back.
         row("GET", "/v1/snapshot", "/v1/snapshot")
             .gives(200, "")
             .modes()

@@ -35,17 +35,17 @@ pub fn rows() -> Vec<Row> {
             .refuses(
                 "/v1/operator/kv/history?key=m/a&limit=1001",
                 400,
-                "from 1 to 1000",
+                "…from 1 to 1000",
             )
             .refuses(
                 "/v1/operator/kv/history?key=m/a&from=x",
                 400,
-                "Invalid from",
+                "Invalid from…",
             )
             .refuses(
                 "/v1/operator/kv/history?key=m/a&from=99999999999.1",
                 400,
-                "has not applied",
+                "…has not applied…",
             ),
         row("GET", USAGE, "/v1/operator/kv/usage?prefix=m")
             .gives(200, "\"Prefix\":\"m/\"")
@@ -55,7 +55,7 @@ pub fn rows() -> Vec<Row> {
                 200,
                 "{\"Prefix\":\"m\",\"Keys\":0,\"Bytes\":0,\"Folders\":[],",
             )
-            .refuses("/v1/operator/kv/usage?limit=1001", 400, "from 0 to 1000"),
+            .refuses("/v1/operator/kv/usage?limit=1001", 400, "…from 0 to 1000"),
         row("PUT", KV, "/v1/kv/m/put$N")
             .body("value")
             .gives(200, "true")
@@ -74,14 +74,14 @@ pub fn rows() -> Vec<Row> {
                 "'key:write' on \"m/ttl\"",
             )
             .refuses("/v1/kv/m/ttl", 405, "method POST not allowed")
-            .refuses("/v1/kv/m/ttl?ttl=1ms", 400, "Invalid ttl"),
+            .refuses("/v1/kv/m/ttl?ttl=1ms", 400, "Invalid ttl…"),
         row("POST", KV, "/v1/kv/m/sum?add=1")
             .writes(
                 "key \"m/sum\" { policy = \"$A\" }",
                 "'key:write' on \"m/sum\"",
             )
-            .refuses("/v1/kv/m/sum?add=1&max=0", 409, "m/sum")
-            .refuses("/v1/kv/m/none?expire=1h", 404, "m/none"),
+            .refuses("/v1/kv/m/sum?add=1&max=0", 409, "…m/sum…")
+            .refuses("/v1/kv/m/none?expire=1h", 404, "…m/none…"),
         row("POST", KV, "/v1/kv/m/queue/?append")
             .gives(200, "\"m/queue/0")
             .writes(
@@ -104,7 +104,7 @@ pub fn rows() -> Vec<Row> {
             .refuses(
                 "/v1/kv/m/tree/?recurse&cas=1",
                 400,
-                "Conflicting flags: cas=1&recurse=",
+                "Conflicting flags: cas=1&recurse=\n",
             ),
         row("PUT", "/v1/txn", "/v1/txn")
             .json("[{\"KV\": {\"Verb\": \"set\", \"Key\": \"m/txn\", \"Value\": \"MQ==\"}}]")
@@ -118,12 +118,12 @@ pub fn rows() -> Vec<Row> {
             .refuses_body(
                 "[{\"KV\": {\"Verb\": \"made-up\", \"Key\": \"m/txn\"}}]",
                 409,
-                "unknown KV operation: made-up",
+                "…unknown KV operation: made-up…",
             )
             .refuses_body(
                 "[{\"KV\": {\"Verb\": \"get\", \"Key\": \"m/none\"}}]",
                 409,
-                "\"OpIndex\":0",
+                "…\"OpIndex\":0…",
             ),
         // What may not be read is left out, as in Consul.
         row("PUT", "/v1/txn", "/v1/txn")

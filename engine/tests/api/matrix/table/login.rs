@@ -53,22 +53,22 @@ pub fn rows() -> Vec<Row> {
             .json(METHOD.body)
             .gives(200, "\"Name\":\"made-$N\"")
             .writes(RULE, WRITE)
-            .refuses_body("{}", 500, "Invalid Auth Method: Name must be"),
+            .refuses_body("{}", 500, "Invalid Auth Method: Name must be…"),
         // Ansible's `consul_auth_method: state=absent` reads the method first, and needs the 404.
         method("GET")
             .gives(200, "\"Config\":{")
             .reads(RULE, READ)
             .modes()
-            .refuses("/v1/acl/auth-method/none", 404, "ACL not found"),
+            .refuses("/v1/acl/auth-method/none", 404, "…ACL not found"),
         method("PUT")
             .json(METHOD.body)
             .gives(200, "\"Name\":\"made-$N\"")
             .writes(RULE, WRITE)
-            .refuses_body(BEFORE.body, 400, "do not match"),
+            .refuses_body(BEFORE.body, 400, "…do not match"),
         method("DELETE")
             .gives(200, "true")
             .writes(RULE, WRITE)
-            .refuses("/v1/acl/auth-method/none", 404, "Cannot find auth method"),
+            .refuses("/v1/acl/auth-method/none", 404, "Cannot find auth method…"),
         row(
             "GET",
             "/v1/acl/binding-rules",
@@ -82,12 +82,12 @@ pub fn rows() -> Vec<Row> {
             .json(BINDING.body)
             .gives(200, "\"BindName\":\"s$N\"")
             .writes(RULE, WRITE)
-            .refuses_body("{}", 500, "cannot find auth method"),
+            .refuses_body("{}", 500, "…cannot find auth method…"),
         binding("GET")
             .gives(200, "\"ID\":\"$ID\"")
             .blocks(put("/v1/acl/binding-rule/$ID", BINDING.body), KEY)
             .reads(RULE, READ)
-            .refuses(NO_RULE, 404, "ACL not found"),
+            .refuses(NO_RULE, 404, "…ACL not found"),
         binding("PUT")
             .json(r#"{"BindType": "role", "BindName": "r$N"}"#)
             .gives(200, "\"BindName\":\"r$N\"")
@@ -95,7 +95,7 @@ pub fn rows() -> Vec<Row> {
         binding("DELETE")
             .gives(200, "true")
             .writes(RULE, WRITE)
-            .refuses(NO_RULE, 404, "Cannot find binding rule"),
+            .refuses(NO_RULE, 404, "Cannot find binding rule…"),
         // `acl/login.rs` has the logins and logouts that succeed.
         row("POST", "/v1/acl/login", "/v1/acl/login")
             .json(r#"{"AuthMethod": "base", "BearerToken": "x"}"#)

@@ -24,7 +24,7 @@ pub fn rows() -> Vec<Row> {
             .refuses_body(
                 "{\"Name\": \"q\"}",
                 500,
-                "Must provide a Service name to query",
+                "Invalid prepared query: Must provide a Service name to query",
             )
             .refuses_body(
                 "{\"ID\": \"a\", \"Service\": {\"Service\": \"web\"}}",
@@ -61,7 +61,7 @@ pub fn rows() -> Vec<Row> {
             .modes()
             .hides(WEB_ON_NODE, 200, "{\"Service\":\"web\",\"Nodes\":[]")
             .refuses("/v1/query/none/execute", 404, "Query not found")
-            .refuses("/v1/query/none/execute?limit=x", 400, "Bad limit"),
+            .refuses("/v1/query/none/execute?limit=x", 400, "Bad limit…"),
         row("GET", "/v1/query/{name}/explain", "/v1/query/$ID/explain")
             .after(QUERY)
             .gives(200, "\"Query\":{\"ID\":\"$ID\"")
