@@ -1,14 +1,18 @@
 //! Tests of cached catalog results on real servers: each token sees its own rows, and a replaced state shows.
 
+use std::thread;
+
 use serde_json::json;
 
 use crate::cluster::{
+    PATIENCE,
     acl::{
         ROOT, accessor, bearer, delete, get, guarded, policy, put, register_as_root,
         status_and_text, token,
     },
     check,
     group::Group,
+    http::Http,
     server::Server,
     wait_for,
 };
@@ -93,7 +97,7 @@ fn reads_are_counted_and_a_restore_changes_their_results() {
 }
 
 #[test]
-fn an_installed_snapshot_changes_the_results_of_a_follower() {
+fn an_installed_snapshot_changes_the_results_of_a_follower_and_ends_its_blocking_queries() {
     let flags = [
         "-set=raft_snapshot_threshold=50",
         "-set=raft_snapshot_interval=50ms",
@@ -111,6 +115,13 @@ fn an_installed_snapshot_changes_the_results_of_a_follower() {
     register(&group[leader], "a", "web");
     shows(&group[follower], &["a"]);
 
+    // As after a restore, this index may never come.
+    let http = Http::new(group[follower].http_address(), 2 * PATIENCE);
+    let blocked = thread::spawn(move || http.get("/v1/kv/k?stale&index=1000000&wait=10m"));
+    wait_for("the query waits", || {
+        let waiters = group[follower].metric("curia.waiters");
+        check(waiters == 1.0, || format!("{waiters} wait"))
+    });
     group[follower].pause();
     let write = || group[leader].put_through_elections("/v1/kv/k", b"v");
     // The leader sends no more than these to a follower that does not answer.
@@ -130,4 +141,9 @@ fn an_installed_snapshot_changes_the_results_of_a_follower() {
     shows(&group[follower], &["a", "b"]);
     let names = get(&group[follower], "/v1/catalog/services?stale", "").json();
     assert!(names["db"].is_array(), "{names}");
+    let answer = blocked.join().unwrap().expect("an answer");
+    assert!(
+        answer.status == 200 && answer.index() < 1_000_000,
+        "{answer}"
+    );
 }

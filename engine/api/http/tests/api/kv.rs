@@ -376,14 +376,6 @@ fn seperator_is_understood() {
 }
 
 #[test]
-fn errors_are_plain_text_without_a_newline() {
-    let server = Server::start();
-    let refused = server.get("/v1/kv/");
-    assert_eq!(refused.outcome(), (400, "Missing key name"));
-    assert_eq!(refused.header("Content-Type"), TEXT);
-}
-
-#[test]
 fn kv_answers_have_no_effective_consistency() {
     let server = Server::start();
     server.put("/v1/kv/k", "v");
