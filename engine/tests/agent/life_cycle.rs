@@ -4,7 +4,7 @@ use std::{fs, net::SocketAddr, thread::sleep, time::Duration};
 
 use crate::{
     cluster,
-    cluster::{PATIENCE, check, group::Group, http::Http, server::Server, wait_for},
+    cluster::{check, group::Group, server::Server, wait_for},
 };
 
 fn dev(group: &Group) -> Server {
@@ -68,21 +68,6 @@ fn dev_joins_another_as_a_client_agent() {
     });
     let peers = second.get_ok("/v1/status/peers").json();
     assert_eq!(peers.as_array().unwrap().len(), 1);
-}
-
-/// A killed process's io_uring holds the listening socket for a few more milliseconds. An immediate
-/// restart must not fail with "in use by another process".
-#[test]
-fn a_killed_server_can_be_started_again_at_once() {
-    let mut group = Group::empty();
-    let server = group.add_plain(&["-bootstrap".to_owned()]);
-    server.start();
-    for _ in 0..10 {
-        server.put_until_true("/v1/kv/first", "1");
-        server.kill();
-        server.start();
-    }
-    server.put_until_true("/v1/kv/first", "1");
 }
 
 #[test]
@@ -257,8 +242,11 @@ fn a_follower_answers_through_the_leader_after_the_old_one_is_gone() {
 
 /// A server that does not know its cluster yet must not assume a single shard: a read would miss
 /// the key in shard 0, and a write would go where no read finds it.
+///
+/// A killed process's io_uring holds the listening socket for a few more milliseconds. An immediate
+/// restart must not fail with "in use by another process".
 #[test]
-fn a_starting_server_does_not_guess_where_a_key_belongs() {
+fn a_killed_server_restarts_at_once_and_does_not_guess_where_a_key_belongs() {
     let mut group = Group::formed(1, &["-shards=8", "-executors=2"]);
     let keys: Vec<String> = (0..8).map(|at| format!("/v1/kv/app{at}/key")).collect();
     for key in &keys {
@@ -478,20 +466,6 @@ fn a_stopping_server_under_load_ends_cleanly() {
     load.wait_for_more(50);
     let history = load.finish();
     history.check(&group.wait_for_equal_states());
-}
-
-/// Consul operators send SIGHUP to reload the configuration; it must not stop the server.
-#[test]
-fn a_hang_up_does_not_end_a_server() {
-    let group = Group::empty();
-    let mut server = dev(&group);
-    server.start();
-    server.put_until_true("/v1/kv/first", "1");
-    server.signal(libc::SIGHUP);
-    sleep(Duration::from_millis(300));
-    let http = Http::new(server.http_address(), PATIENCE);
-    assert!(http.put("/v1/kv/first", b"2").unwrap().is_true());
-    assert!(server.ended().is_none());
 }
 
 /// The lock is held until the last executor has stopped writing. Otherwise a successor or

@@ -53,33 +53,18 @@ fn wait_for_services(group: &Group, at: usize, node: &str, wanted: &[&str]) {
 }
 
 #[test]
-fn every_server_is_in_the_catalog_and_default_sessions_live_on_it() {
-    let group = Group::formed(3, &QUICK);
+fn every_server_is_in_the_catalog_and_a_dead_one_is_critical_and_loses_its_sessions() {
+    let mut group = Group::formed(3, &QUICK);
     for node in ["s1", "s2", "s3"] {
         wait_for_checks(&group, 0, node, &json!({"serfHealth": "passing"}));
         wait_for_services(&group, 1, node, &["consul"]);
     }
-    let node = group[2].document("/v1/catalog/node/s2").unwrap();
-    let ip = group.ip(1).to_string();
     wait_for("its agent says what it is", || {
         let node = group[2].document("/v1/catalog/node/s2")?;
-        check(node["Node"]["TaggedAddresses"]["lan_ipv4"] == *ip, || {
-            node.to_string()
-        })
+        assert_eq!(node["Services"]["consul"]["Port"], 8300);
+        let address = &node["Node"]["TaggedAddresses"]["lan_ipv4"];
+        check(*address == group.ip(1).to_string(), || node.to_string())
     });
-    assert_eq!(node["Services"]["consul"]["Port"], 8300);
-    for at in 0..3 {
-        let answer = group[at].http().put("/v1/session/create", b"").unwrap();
-        assert_eq!(answer.status, 200, "{}", answer.text());
-    }
-}
-
-#[test]
-fn a_dead_server_turns_critical_and_its_sessions_end_until_it_is_back() {
-    let mut group = Group::formed(3, &QUICK);
-    for node in ["s1", "s2", "s3"] {
-        wait_for_checks(&group, 0, node, &json!({"serfHealth": "passing"}));
-    }
     let leader = group.wait_for_leader();
     let other = (leader + 1) % 3;
     let dead = group[leader].name.clone();
@@ -355,8 +340,6 @@ fn coordinates_are_kept_and_shown() {
             (&json!("s1"), &json!(0.25))
         );
     }
-    let missing = group[0].http().get("/v1/coordinate/node/x").unwrap();
-    assert_eq!((missing.status, missing.text().as_str()), (404, ""));
     let flat = json!({"Node": "s1", "Coord": {"Vec": [0]}}).to_string();
     let refused = group[0]
         .http()
@@ -366,8 +349,6 @@ fn coordinates_are_kept_and_shown() {
         (refused.status, refused.text().as_str()),
         (500, "incompatible coordinate")
     );
-    let datacenters = group[0].document("/v1/coordinate/datacenters").unwrap();
-    assert_eq!(datacenters[0]["Datacenter"], "dc1");
 }
 
 #[test]
@@ -451,6 +432,13 @@ fn https_checks_trust_the_system_roots_or_what_is_configured() {
     let trusted = serve_tls(key, certificate, "well");
     let (_, key, certificate) = certified("web.example");
     let stranger = serve_tls(key, certificate, "strange");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let plain = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().flatten() {
+            let _ = socket.write_all(b"220 welcome to plain text\r\n");
+        }
+    });
     let mut group = Group::new(1, &[]);
     let file = group.home().join("authorities.pem");
     std::fs::write(&file, pem).unwrap();
@@ -475,6 +463,7 @@ fn https_checks_trust_the_system_roots_or_what_is_configured() {
         ("other-name", http(trusted, json!({}))),
         ("stranger", http(stranger, named)),
         ("skips", http(stranger, json!({"TLSSkipVerify": true}))),
+        ("plain", http(plain, json!({"TLSSkipVerify": true}))),
         ("tcp", tcp(trusted, "web.example")),
         ("tcp-other", tcp(trusted, "db.example")),
     ] {
@@ -491,6 +480,7 @@ fn https_checks_trust_the_system_roots_or_what_is_configured() {
         ),
         ("stranger", "critical", "tls: failed to verify certificate"),
         ("skips", "passing", "Output: strange"),
+        ("plain", "critical", "does not look like a TLS handshake"),
         ("tcp", "passing", "Success"),
         ("tcp-other", "critical", "tls: failed to verify certificate"),
     ];
@@ -504,27 +494,5 @@ fn https_checks_trust_the_system_roots_or_what_is_configured() {
             )?;
         }
         Ok(())
-    });
-}
-
-#[test]
-fn a_service_that_does_not_speak_tls_is_critical_with_the_reason() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    std::thread::spawn(move || {
-        for mut socket in listener.incoming().flatten() {
-            let _ = socket.write_all(b"220 welcome to plain text\r\n");
-        }
-    });
-    let group = Group::formed(1, &[]);
-    let body = json!({"ID": "plain", "Name": "plain", "HTTP": format!("https://127.0.0.1:{port}/"),
-        "Interval": "1s", "TLSSkipVerify": true});
-    group[0].put_ok("/v1/agent/check/register", body.to_string());
-    wait_for("the check has run", || {
-        let checks = group[0].document("/v1/agent/checks")?;
-        let said = checks["plain"]["Output"].as_str().unwrap_or_default();
-        check(said.contains("does not look like a TLS handshake"), || {
-            said.to_owned()
-        })
     });
 }

@@ -221,8 +221,17 @@ fn a_filter_may_repeat_a_thousand_times_and_gets_400_beyond_a_limit() {
 }
 
 #[test]
-fn a_session_outlives_its_node_by_the_field_checks_too() {
+fn a_session_that_outlives_its_node_needs_a_ttl_and_no_other_check_in_either_field() {
     let group = Group::formed(1, &[]);
+    for session in [
+        json!({"NodeChecks": [OUTLIVES_NODE]}),
+        json!({"NodeChecks": [OUTLIVES_NODE], "TTL": "0s"}),
+        json!({"Checks": [OUTLIVES_NODE, "serfHealth"], "TTL": "10s"}),
+        json!({"NodeChecks": [OUTLIVES_NODE, "serfHealth"], "TTL": "10s"}),
+    ] {
+        let answer = group[0].put_any("/v1/session/create", session.to_string());
+        assert_refused(&answer, 400, "set TTL");
+    }
     let session = json!({"checks": [OUTLIVES_NODE], "ttl": "15s"});
     group[0].put_ok("/v1/session/create", session.to_string());
     let sessions = group[0].get_ok("/v1/session/list").json();

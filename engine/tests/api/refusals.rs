@@ -37,21 +37,3 @@ fn the_connection_limit_of_https_and_the_rate_limit_are_logged() {
         check(refused > 0.0, String::new)
     });
 }
-
-#[test]
-fn a_session_that_outlives_its_node_needs_a_ttl_and_no_other_check() {
-    let group = Group::formed(1, &[]);
-    let outlives = wire::texts::OUTLIVES_NODE;
-    for session in [
-        json!({"NodeChecks": [outlives]}),
-        json!({"NodeChecks": [outlives], "TTL": "0s"}),
-        json!({"Checks": [outlives, "serfHealth"], "TTL": "10s"}),
-        json!({"NodeChecks": [outlives, "serfHealth"], "TTL": "10s"}),
-    ] {
-        let answer = put(&group[0], "/v1/session/create", "", session.to_string());
-        assert!(
-            answer.status == 400 && answer.text().contains("set TTL"),
-            "{answer}"
-        );
-    }
-}

@@ -717,6 +717,8 @@ fn a_change_of_a_service_runs_the_command() {
 #[test]
 fn monitor_shows_the_log_until_it_is_told_to_end_or_the_server_does() {
     let mut dev = Dev::start();
+    dev.run(&["monitor", "-log-level=loud"])
+        .fails("Error starting monitor: Unexpected response code: 400 (Unknown log level: loud)");
     let mut monitor = dev.start_command("monitor", &["monitor", "-log-level=debug"]);
     let fire = |dev: &Dev, name: &str| {
         let fired = dev.run(&["event", "-name", name]);
@@ -754,13 +756,6 @@ fn monitor_shows_the_log_until_it_is_told_to_end_or_the_server_does() {
         "{}",
         none.err
     );
-}
-
-#[test]
-fn monitor_says_what_the_server_refuses() {
-    let dev = Dev::start();
-    dev.run(&["monitor", "-log-level=loud"])
-        .fails("Error starting monitor: Unexpected response code: 400 (Unknown log level: loud)");
 }
 
 #[test]

@@ -13,10 +13,10 @@ use crate::{
     },
 };
 
-const EVENTS: &str = "/v1/operator/events";
+pub(super) const EVENTS: &str = "/v1/operator/events";
 
 /// Waits for an event of this kind whose message contains `text`, and returns it.
-fn event(asked: &Server, kind: &str, text: &str) -> Value {
+pub(super) fn event(asked: &Server, kind: &str, text: &str) -> Value {
     wait_for(text, || {
         let listing = asked.document(EVENTS)?;
         let mut events = listing["Events"].as_array().expect("a list").iter();
@@ -84,20 +84,6 @@ fn every_server_lists_the_events_of_all_even_without_a_leader() {
     group[1].start();
     event(&group[0], "node-recovered", "Server s2 responds again");
     event(&group[0], "quorum", "Server s1 reaches a quorum again");
-}
-
-#[test]
-fn a_replaced_server_is_not_said_to_have_left() {
-    let mut group = Group::healthy(3, &[]);
-    let at = group.followers()[0];
-    group[at].kill();
-    group[at].wipe();
-    group[at].start();
-    let asked = &group[(at + 1) % 3];
-    let replaced = event(asked, "join", "has replaced its former instance");
-    assert_eq!(replaced["Node"], *group[at].name);
-    let all = asked.get_ok(EVENTS).text();
-    assert!(!all.contains("left or was removed"), "{all}");
 }
 
 #[test]

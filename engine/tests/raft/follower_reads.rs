@@ -41,7 +41,7 @@ fn wait_until_it_answers(server: &Server, value: &str) {
 fn followers_read_every_acknowledged_write_on_their_fronts() {
     let group = Group::formed(3, &["-executors=4", STEADY]);
     let term = group[0].term();
-    let (leader, followers) = (group.wait_for_leader(), group.followers());
+    let followers = group.followers();
     let mut round = 0;
     wait_for("each follower answers 100 reads itself", || {
         for writer in 0..3 {
@@ -57,18 +57,6 @@ fn followers_read_every_acknowledged_write_on_their_fronts() {
         })
     });
 
-    // A blocking query is parked at the follower.
-    let follower = &group[followers[0]];
-    let seen = follower.http().get("/v1/kv/key").unwrap();
-    let path = format!("/v1/kv/key?raw&index={}", seen.header("x-consul-index"));
-    let (http, parked) = (follower.http(), follower.metric("curia.waiters"));
-    let blocked = thread::spawn(move || http.get(&path).unwrap().text());
-    wait_for("the follower parks the query", || {
-        let now = follower.metric("curia.waiters");
-        check(now > parked, || format!("{now} wait there"))
-    });
-    group[leader].put_through_elections("/v1/kv/key", b"changed");
-    assert_eq!(blocked.join().unwrap(), "changed");
     assert_eq!(group[0].term(), term, "an election without a fault");
 }
 

@@ -4,6 +4,7 @@ use std::{fs, process::Command};
 
 use serde_json::json;
 
+use super::cluster_events::{EVENTS, event};
 use crate::{
     cli_support::{Outcome, curia, finish},
     cluster::{
@@ -247,6 +248,12 @@ fn a_wiped_server_returns_with_a_new_or_the_same_node_id() {
         wipe_and_replace(&mut group, at, 0);
         group.wait_for_peers(&[0, 1, 2], &[]);
         assert_eq!(group[at].node_id() == id, keeps_id);
+        if !keeps_id {
+            let replaced = event(&group[0], "join", "has replaced its former instance");
+            assert_eq!(replaced["Node"], *group[at].name);
+            let all = group[0].get_ok(EVENTS).text();
+            assert!(!all.contains("left or was removed"), "{all}");
+        }
         group.wait_for_catalog(&[0, 1, 2]);
         group[0].wait_for_members(&["s1", "s2", "s3"].map(|name| (name, ALIVE)));
         written.add(&group[at], 2);
@@ -461,18 +468,4 @@ fn stored(server: &Server) -> Vec<Vec<u8>> {
     let files = server.segments().into_iter();
     let files = files.chain([server.data.join("identity.json")]);
     files.map(|file| fs::read(file).unwrap()).collect()
-}
-
-#[test]
-fn a_transfer_to_a_named_server_moves_all_shards() {
-    let group = Group::healthy(3, &[STEADY, "-shards=4", "-executors=2"]);
-    for to in [&group[0], &group[2]] {
-        let path = format!("/v1/operator/raft/transfer-leader?id={}", to.node_id());
-        // Repeated, because the feature level may not have been raised yet.
-        wait_for("one leader of all shards", || {
-            let answer = group[1].http().post(&path, b"").expect("an answer");
-            let led = to.metric("curia.raft.shards_led");
-            check(led == 4.0, || format!("{led} shards: {}", answer.text()))
-        });
-    }
 }

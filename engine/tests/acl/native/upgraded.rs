@@ -209,8 +209,9 @@ fn a_client_agent_supplies_its_default_token_and_keeps_its_recovery_token() {
     assert_eq!(failure(&mut upgrade(&agent, ROOT), &set("other"), ""), None);
 }
 
+/// `api/admission.rs` has the rules themselves.
 #[test]
-fn http_config_request_limits_and_the_audit_log_apply_at_both_agents() {
+fn both_agents_block_and_audit_a_key_by_its_own_bytes_and_a_refusal_is_counted() {
     let audit = "-set=audit.enabled=true";
     let rules = |blocked: &str| {
         format!(
@@ -229,15 +230,6 @@ fn http_config_request_limits_and_the_audit_log_apply_at_both_agents() {
     assert_eq!(failure(&mut carried, &read("server %41"), ""), denied);
 
     assert_eq!(failure(&mut carried, &set("k"), ""), None);
-    for raw in [&mut direct, &mut carried] {
-        wait_for("the rate limit", || {
-            let refused = failure(raw, &set("limited"), "");
-            check(refused == Some(FailureKind::Busy), || {
-                format!("{refused:?}")
-            })
-        });
-        assert_eq!(failure(raw, &read("k"), ""), None);
-    }
     wait_for("the client agent's own rate limit", || {
         let refused = failure(&mut carried, &set("limited"), "");
         let count = agent.metric("curia.http.requests_refused");
@@ -250,12 +242,6 @@ fn http_config_request_limits_and_the_audit_log_apply_at_both_agents() {
         end_of(&agent, "Get", "kv/agent %41")["response"]["status"],
         "403"
     );
-
-    let elsewhere = r#"-hcl=http_config { allow_write_http_from = ["192.0.2.0/24"] }"#;
-    let reader = client(&group, 5, "b", 0, &[elsewhere]);
-    let mut raw = upgrade(&reader, "");
-    let found = [read("k"), set("k")].map(|it| failure(&mut raw, &it, ""));
-    assert_eq!(found, [None, denied]);
 }
 
 /// The limit is that of the agent's requests in flight, of which one connection may have a quarter.

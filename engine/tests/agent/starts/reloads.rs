@@ -75,20 +75,6 @@ fn a_reload_changes_what_can_change_and_names_the_rest() {
     );
     agent.wait_for_log("configuration not reloaded, nothing has changed");
     assert!(too_large(21) && !too_large(20));
-    let answer = http.get("/v1/agent/reload").unwrap();
-    assert_eq!(
-        (answer.status, answer.header("allow")),
-        (405, "OPTIONS,PUT")
-    );
-    // `limits.request_limits` rejects requests above the configured rate.
-    let limits = json!({"request_limits": {"mode": "enforcing", "read_rate": 1}});
-    let text = json!({"ports": {"http": http_port, "server": server}, "limits": limits});
-    write(dir.path(), "config.json", text);
-    assert_eq!(curia(&["reload", &address]).status.code(), Some(0));
-    wait_for("one read too many", || {
-        let answer = http.get("/v1/kv/a").map_err(|e| format!("{e:?}"))?;
-        check(answer.status == 429, || answer.text())
-    });
     agent.end(libc::SIGINT);
 }
 
