@@ -20,7 +20,7 @@ const MODULE_ORDER: [(&str, &str); 4] = [
     ),
     (
         "http",
-        "error connection request auth response handler endpoints validate dispatch serve beyond_limit serve_connection serve_link fuzz",
+        "error connection request auth response handler endpoints validate lookup dispatch serve beyond_limit serve_connection serve_link fuzz",
     ),
     (
         "cli",

@@ -6,7 +6,7 @@
 //! an unrelated one, a read token, a write token and a management token; each row × every spelling of its
 //! path.
 //!
-//! The server accepts only the routes in [`curia_gateway::route_table::ROUTES`], so a route that is
+//! The server accepts only the routes in [`curia_http::ROUTES`], so a route that is
 //! served but missing from the table fails [`the_table_knows_every_route`].
 
 #[path = "matrix/dns.rs"]
@@ -16,7 +16,7 @@ mod parts;
 
 use std::collections::BTreeSet;
 
-use curia_gateway::route_table::ROUTES;
+use curia_http::ROUTES;
 use parts::{World, raw::ask, rows};
 use serde_json::json;
 

@@ -13,13 +13,11 @@ ROUTE_OF_PATH = {"/v1/config/{kind}/{name}": "/v1/config/{kind}"}
 
 
 def route_table() -> set[tuple[str, str]]:
-    source = (ROOT / "engine/api/gateway/src/route_table.rs").read_text(encoding="utf-8")
-    methods = dict(re.findall(r"const (\w+): &\[Method\] =([^;]*);", source))
-    table = source.split("pub static ROUTES: &[Served] = &[")[1].split("];")[0]
-    row = re.compile(r'at\(\s*"([^"]+)",\s*(\w+),?\s*\),')
-    rest = re.sub(r"//.*", "", row.sub("", table)).strip()
-    assert not rest, f"this part of the route table was not understood: {rest}"
-    return {(it, path) for path, name in row.findall(table) for it in re.findall(r"Method::(\w+)", methods[name])}
+    source = (ROOT / "engine/api/http/src/endpoints/routes.rs").read_text(encoding="utf-8")
+    table = re.sub(r"//.*", "", source.split("pub static ROUTES: &[Route] = routes! {")[1].split("\n};")[0])
+    rows = re.findall(r'"(/[^"]*)" \[([A-Z ]+)\]', table)
+    assert len(rows) == table.count(";"), "a row of the route table was not understood"
+    return {(method, path) for path, methods in rows for method in methods.split()}
 
 
 class Document(unittest.TestCase):

@@ -5,7 +5,7 @@
 
 use std::{io::Write, net::Ipv4Addr};
 
-use curia_gateway::route_table::ROUTES;
+use curia_http::ROUTES;
 use serde_json::{Value, json};
 use wire::Role;
 

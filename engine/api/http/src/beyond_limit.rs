@@ -14,12 +14,8 @@ use http::{Method, request::Parts};
 
 use crate::{
     connection::socket::Connection,
-    request::{
-        class::Class,
-        params::Params,
-        path::{self, Family, Route},
-        plain::Parser,
-    },
+    lookup,
+    request::{class::Class, params::Params, plain::Parser},
 };
 
 /// How long such a connection may be silent.
@@ -34,22 +30,17 @@ enum Vital {
 }
 
 fn vital(parts: &Parts) -> Option<Vital> {
-    let route = path::parse_target(&parts.method, &parts.uri);
-    let class = Class::of(&parts.method, &route, parts.uri.query());
+    let target = lookup::find(&parts.method, &parts.uri);
+    let class = Class::of(&parts.method, target.route.work, parts.uri.query());
     let params = Params::parse(parts.uri.query()).ok()?;
-    let is_vital = match route {
-        _ if parts.method != Method::PUT => {
-            class.is_essential
-                && !params.watch
-                && params.freshness().ok()?.mode == wire::ReadMode::Consistent
-        }
-        Route::Kv(_) => params.acquire.is_some() || params.release.is_some(),
-        Route::Family(Family::Session, _) => true,
-        Route::Family(Family::Agent, rest) => {
-            let (verb, _) = rest.strip_prefix("check/")?.split_once('/')?;
-            matches!(verb, "pass" | "warn" | "fail" | "update")
-        }
-        _ => false,
+    let is_vital = if parts.method != Method::PUT {
+        class.is_essential
+            && !params.watch
+            && params.freshness().ok()?.mode == wire::ReadMode::Consistent
+    } else if target.key().is_some() {
+        params.acquire.is_some() || params.release.is_some()
+    } else {
+        target.route.is_vital
     };
     is_vital.then_some(match class.work {
         Work::KeyWatch | Work::BlockingQuery => Vital::Monitor,

@@ -16,7 +16,6 @@ use curia_registry::local::{CheckDefinition, ServiceDefinition};
 use http::{HeaderMap, HeaderValue, Method};
 
 use crate::{
-    auth,
     endpoints::{
         acl, agent, autopilot,
         catalog::{DeregisterBody, RegisterBody, check_registration},
@@ -28,8 +27,12 @@ use crate::{
         queries, sessions, txn,
     },
     error::HttpError,
-    handler::call::{RECORD_BODY_BYTES_MAX, decode},
-    request::{json_text, params::Params, path, path::Route, reads::ReadOptions, tenant},
+    handler::{
+        call::{RECORD_BODY_BYTES_MAX, decode},
+        route::Rest,
+    },
+    lookup,
+    request::{json_text, params::Params, path::Unserved, reads::ReadOptions, tenant},
     response::{json, json::Style},
 };
 
@@ -45,19 +48,17 @@ fn text_of(refusal: HttpError) -> Refused {
 
 /// The target of the redirect for this path, if there is one.
 pub fn moved(path: &str) -> Option<String> {
-    match path::parse(&Method::GET, path) {
-        Route::Moved(to) => Some(to),
+    match lookup::find_path(&Method::GET, path).rest {
+        Rest::Unserved(Unserved::Moved(to)) => Some(to),
         _ => None,
     }
 }
 
 /// The permission for this method and path, as text. KV and transaction handlers check their own.
 pub fn need(method: &Method, path: &str) -> String {
-    match path::parse(method, path) {
-        Route::Family(family, rest) => format!("{:?}", auth::need_of(method, family, &rest, "n1")),
-        Route::Fixed(endpoint) => format!("{:?}", auth::need_of_fixed(endpoint, "n1")),
-        other => format!("{other:?}"),
-    }
+    let target = lookup::find_path(method, path);
+    let argument = target.argument().unwrap_or_default();
+    format!("{:?}", target.route.need.of(method, argument, "n1"))
 }
 
 /// Parses a query string in every way that an endpoint does, and returns the result as text.

@@ -1,21 +1,22 @@
 //! Consul's HTTP API.
 //!
-//! HTTP/1.1, with one service per executor and one task per connection. The
-//! layer is generic over [`Gateway`](curia_gateway::Gateway), its only interface to the cluster; tests
-//! substitute a map. Each folder imports only from the folders listed before it:
+//! HTTP/1.1, with one service per executor and one task per connection. Its only interface to the cluster is a
+//! [`Gateway`](curia_gateway::Gateway); tests substitute a map. Connections, keys, transactions and the native protocol
+//! are generic over it. All other endpoints use it behind `dyn`. Each folder imports only from the folders listed before it:
 //!
 //! ```text
 //! connection/   TCP and Unix listeners, sockets, timeouts, permits, the access log
-//! request/      path, route, parameters, body, read options, tenants
-//! auth/         the request's token, and the permission that each route requires
+//! request/      path, parameters, body, read options, tenants
+//! auth/         the request's token, and the permissions that routes require
 //! response/     headers, JSON, streamed listings, server-sent events, gzip
-//! handler/      what endpoints share: executor context, admission, calls about records, forwarding, cached reads
-//! endpoints/    one module per family below /v1/
+//! handler/      what endpoints share: routes, executor context, admission, calls about records, forwarding, cached reads
+//! endpoints/    the route table, and one module per family below /v1/
 //!
 //! serve              the service; one request -> its reply
 //! serve_connection   connection -> requests -> responses
 //! serve_link         the same for the requests of a link
-//! dispatch           a request about records -> its endpoint family
+//! lookup             a path -> its route
+//! dispatch           a request -> the rules and the handler of its route
 //! error              status codes and error texts
 //! validate           the endpoints' validation, applied to commands of native clients
 //! fuzz               entry points for fuzzers
@@ -38,6 +39,7 @@ mod dispatch;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzz;
+mod lookup;
 mod serve;
 mod serve_connection;
 mod serve_link;
@@ -48,7 +50,7 @@ pub use connection::{
     request_target::escaped as escaped_target,
     unix::{UnixListenError, UnixSocketFile, listen_after_predecessor},
 };
-pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX};
+pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX, routes::ROUTES};
 pub use error::{is_rejection, status_of};
 pub use handler::{
     admit::BeginAudit,
@@ -58,6 +60,7 @@ pub use handler::{
         admit::{NativeAdmitted, NativePermit},
         request::{NativeContent, NativeRequest},
     },
+    route::Route,
 };
 pub use request::{browser::Provenance, complexity::check_packed};
 pub use response::gzip::GZIP_BYTES_MIN;

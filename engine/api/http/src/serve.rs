@@ -15,16 +15,15 @@ use std::{
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_fsm::records::RecordOp;
 use curia_gateway::{
-    Gateway, RowStream,
+    Gateway,
     audit::{AuditLog, Audited, Auditor},
-    route_table::ROUTES,
 };
 use curia_link::{Links, LocalFuture, lists::Lists, wan::Wan};
 use curia_runtime::{
     pacing::{self, Work},
     requester,
 };
-use http::{HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
+use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use wire::{Command, Failure};
 
 use crate::{
@@ -35,30 +34,24 @@ use crate::{
         timeouts::Connections,
     },
     dispatch,
-    endpoints::{activity, agent, cluster_events, kv, native, raft, status, txn, ui},
+    endpoints::{kv, native, status, txn, ui},
     error::HttpError,
     handler::{
         admit::{BeginAudit, Form, Incoming, Refusal, admit},
         audit,
-        context::Context,
-        datacenters, forward,
+        context::{Context, Shared},
+        forward::{self, Destination},
         native::{
             NativeCaller, NativeService,
             admit::{NativeAdmitted, admit as admit_native},
             request::NativeRequest,
         },
         request::{Outcome, Request},
+        route::{Family, Handler, Rest, Route, ServedBy, Target},
         sweep::sweep_caches,
     },
-    request::{
-        body::Upload,
-        class::Class,
-        discovery,
-        params::Params,
-        path,
-        path::{Endpoint, Family, Route},
-        routes, unsupported,
-    },
+    lookup,
+    request::{body::Upload, class::Class, discovery, params::Params, path::Unserved, unsupported},
     response::{
         gzip,
         gzip::Gzip,
@@ -108,14 +101,13 @@ impl<G: Gateway> HttpService<G> {
         let load = Rc::new(Load::of(&meter));
         let info = gateway.info();
         let acl_resolver = AclResolver::new(&info);
-        let context = Rc::new(Context {
+        let shared = Rc::new(Shared {
             meter,
             acl_resolver,
             auditor: Default::default(),
             telemetry: RefCell::new(info.telemetry.clone()),
             node_meta: RefCell::new(info.node_meta.clone()),
             info,
-            gateway,
             connections: Connections::new(&limits, load.clone()),
             limits: Cell::new(limits),
             rules: RefCell::default(),
@@ -130,9 +122,8 @@ impl<G: Gateway> HttpService<G> {
             verifier: crate::handler::verifier::Verifier::new(),
             upstream: Default::default(),
             wan: Default::default(),
-            native: Default::default(),
-            answer_rare: dispatch::answer_rare,
         });
+        let context = Rc::new(Context::new(gateway, shared));
         curia_runtime::spawn_local(sweep_caches(Rc::downgrade(&context))).detach();
         curia_runtime::shares::start();
         Self(context)
@@ -208,7 +199,10 @@ impl<G: Gateway> HttpService<G> {
         token: &str,
         peer: Option<SocketAddr>,
     ) -> Option<Audited> {
-        let describe = |begin: BeginAudit<'_>| audit::of_command(method, path, token, peer, begin);
+        let describe = |begin: BeginAudit<'_>| {
+            let route = lookup::find_path(method, path.split('?').next().unwrap_or_default()).route;
+            audit::of_command(method, route, path, token, peer, begin)
+        };
         let audited = self.0.audit(!method.is_safe(), || true, describe);
         audited.inspect(Audited::admit)
     }
@@ -255,14 +249,27 @@ impl<G: Gateway> HttpService<G> {
     }
 }
 
+/// Finds the route of a request at this agent.
+#[inline]
+pub(crate) fn target_of<'p>(context: &Shared, parts: &'p Parts) -> Target<'p> {
+    let target = lookup::find(&parts.method, &parts.uri);
+    if lookup::may_be_dashboard(&target)
+        && let Some(ui_path) = &context.rules.borrow().ui_path
+    {
+        return lookup::relocate(&parts.method, parts.uri.path(), ui_path);
+    }
+    target
+}
+
 /// Answers a request that hyper has parsed, or that arrived over a link.
 pub(crate) async fn respond<G: Gateway>(
     context: &Rc<Context<G>>,
     connection: &Rc<Connection>,
     parts: &Parts,
+    target: &Target<'_>,
     body: &mut Upload,
 ) -> Response<ReplyBody<G::Rows>> {
-    let (mut reply, guards) = reply_to(context, connection, parts, body).await;
+    let (mut reply, guards) = reply_to(context, connection, parts, target, body).await;
     // Over a link, the agent that received the request adds the date.
     if connection.origin().is_none() {
         let date = reply.headers.entry(header::DATE);
@@ -276,6 +283,7 @@ pub(crate) async fn reply_to<G: Gateway>(
     context: &Rc<Context<G>>,
     connection: &Rc<Connection>,
     parts: &Parts,
+    target: &Target<'_>,
     body: &mut Upload,
 ) -> (Reply<G::Rows>, ReplyGuards) {
     connection.enter(Phase::Serving);
@@ -284,51 +292,49 @@ pub(crate) async fn reply_to<G: Gateway>(
     // An unread body would hide from a blocking query that its client has gone.
     let mut keeps_alive = parts.method != Method::GET || drain(body, connection).await;
     let rules = context.rules.borrow().clone();
-    let mut route = path::parse_target(&parts.method, &parts.uri);
-    if let Some(ui_path) = &rules.ui_path {
-        route = ui::relocate(route, parts.uri.path(), ui_path);
-    }
-    let class = Class::of(&parts.method, &route, parts.uri.query());
+    let class = Class::of(&parts.method, target.route.work, parts.uri.query());
     pacing::set_account(Some(context.account_of_http(connection, parts)));
     pacing::enter(class.work).await;
     let (mut reply, finished) = 'answered: {
-        let served = routes::place_of(&route);
         // Over a link, the agent that received the request has applied its own settings.
         let rewritten = if connection.origin().is_none() {
-            discovery::apply_rules(parts, &route, &rules)
+            discovery::apply_rules(parts, target.route.family == Family::Discovery, &rules)
         } else {
             None
         };
-        let request = {
+        let mut admitted = {
             let incoming = Incoming {
                 form: Form::Http(parts),
                 connection,
                 method: &parts.method,
-                route: &route,
-                served,
+                target,
                 class,
                 begun,
             };
             match admit(context, &incoming) {
-                Ok(admitted) => Request {
-                    context,
-                    connection,
-                    parts: rewritten.as_deref().unwrap_or(parts),
-                    admitted,
-                },
+                Ok(admitted) => admitted,
                 Err(Refusal { error, finished }) => {
                     break 'answered (Reply::refusal(error), finished);
                 }
             }
         };
+        let parts = rewritten.as_deref().unwrap_or(parts);
+        let request = Request {
+            context,
+            connection,
+            parts,
+            target,
+            admitted: &admitted,
+        };
         let overtaken = context.stricter_acl_mode(parts);
-        let reply =
-            futures_lite::future::or(overtaken, answer(&request, body, (route, served))).await;
+        let reply = futures_lite::future::or(overtaken, answer(context, &request, body)).await;
         let mut reply = reply.unwrap_or_else(|error| {
             request.admitted.note_error(&error);
             crate::handler::owner::refusal(&request, error)
         });
-        let finished = request.finish(&mut reply);
+        request.note_reply(&mut reply);
+        admitted.amend(target.route, parts, connection, reply.status);
+        let finished = admitted.finish(reply.status);
         (reply, finished)
     };
     if let Some(acl_resolver) = context.acl_resolver.enabled() {
@@ -373,68 +379,78 @@ async fn drain(body: &mut Upload, connection: &Connection) -> bool {
 }
 
 async fn answer<G: Gateway>(
+    context: &Rc<Context<G>>,
     request: &Request<'_, G>,
     body: &mut Upload,
-    (route, served): (Route<'_>, Option<usize>),
 ) -> Outcome<G> {
-    let (context, method) = (request.context, &request.parts.method);
+    let (route, method) = (request.target.route, &request.parts.method);
     if request.admitted.is_write.get() {
-        begin_write(request.connection, &route)?;
+        begin_write(request.connection, route)?;
     }
     if request.admitted.has_foreign_host {
         Box::pin(request.check_foreign_host()).await?;
     }
-    let only;
-    let allowed: &[Method] = match &route {
-        // `kv::post` refuses one without its parameters.
-        Route::Kv(_) if method == Method::POST => &[Method::POST],
-        Route::Kv(_) => kv::post::CONSULS_METHODS,
-        Route::Txn => &[Method::PUT],
-        Route::Ui(_) => &[Method::GET, Method::HEAD],
-        Route::Fixed(endpoint) => {
-            only = [endpoint.method()];
-            &only
-        }
-        // `dispatch` checks the methods of the other routes.
-        _ => std::slice::from_ref(method),
-    };
-    if let Some(reply) = not_allowed(method, allowed) {
-        return Ok(reply);
-    }
-    if matches!(route, Route::Family(Family::Coordinate, _))
+    if route.family == Family::Coordinate
         && context.rules.borrow().refuses_coordinates
         && request.connection.origin().is_none()
     {
         let why = "Coordinate support disabled";
         return Err(HttpError::new(StatusCode::UNAUTHORIZED, why));
     }
+    let allowed: &[Method] = match route.handler {
+        // `kv::post` refuses a `POST` without its parameters.
+        Handler::Key if method != Method::POST => kv::post::CONSULS_METHODS,
+        Handler::Dashboard => &[Method::GET, Method::HEAD],
+        Handler::Root | Handler::None => std::slice::from_ref(method),
+        _ => route.methods,
+    };
+    if let Some(reply) = not_allowed(method, allowed) {
+        return Ok(reply);
+    }
     if let Some(servers) = context.upstream.get()
         && !route.is_local()
-        && served.is_some_and(|at| ROUTES[at].methods.contains(method))
-        && (!forward::is_members(&route)
-            || Box::pin(servers.lists_members(context, request.parts)).await)
+        && route.is_served()
+        && (route.served_by != ServedBy::ServerOrAgent
+            || Box::pin(servers.lists_members(context.erased(), request.parts)).await)
     {
-        if route == Route::Txn && request.audited().is_some() {
-            Box::pin(txn::name_forwarded(request, body)).await?;
-        }
-        if matches!(route, Route::Family(Family::Status, _)) {
-            return Box::pin(status::at_client_agent(request, body, servers)).await;
-        }
-        let op = kv::single_key::op_of(context, request.parts, &route);
-        if op.is_none() && matches!(route, Route::Kv(_)) && method != Method::GET {
-            // A server of 0.10 would ignore some of them.
-            kv::post::refuse_its_parameters(method, &Params::parse(request.parts.uri.query())?)?;
-        }
-        return Box::pin(forward::relay(request, request.parts, body, servers, op)).await;
+        let reply = forward_to(servers, request.erased(), body).await;
+        return reply.map(Reply::restored);
     }
-    match route {
-        Route::Kv(key) if method != Method::POST => kv::answer(request, body, key).await,
-        route => other_routes(request, body, (route, served)).await,
+    match (route.handler, request.target.key()) {
+        (_, Some(key)) if method != Method::POST => kv::answer(request, body, key.into()).await,
+        (Handler::Call(handler), _) => {
+            let reply = dispatch::answer(request.erased(), body, handler).await;
+            reply.map(Reply::restored)
+        }
+        _ => other_routes(context, request, body).await,
     }
 }
 
+/// Answers a request at a client agent with the response of a server.
+fn forward_to<'a>(
+    servers: &'a Destination,
+    request: Request<'a>,
+    body: &'a mut Upload,
+) -> LocalFuture<'a, Outcome> {
+    Box::pin(async move {
+        let (request, parts, target) = (&request, request.parts, request.target);
+        if target.route.family == Family::Txn && request.audited().is_some() {
+            Box::pin(txn::name_forwarded(request, body)).await?;
+        }
+        if target.route.family == Family::Status {
+            return Box::pin(status::at_client_agent(request, body, servers)).await;
+        }
+        let op = (target.key()).and_then(|key| kv::single_key::op_of(request.context, parts, key));
+        if op.is_none() && target.key().is_some() && parts.method != Method::GET {
+            // A server of 0.10 would ignore some of them.
+            kv::post::refuse_its_parameters(&parts.method, &Params::parse(parts.uri.query())?)?;
+        }
+        forward::relay(request, parts, body, servers, op).await
+    })
+}
+
 /// Refuses a write whose client is gone, and lets the router do the same after any wait.
-fn begin_write(connection: &Connection, route: &Route<'_>) -> Result<(), HttpError> {
+fn begin_write(connection: &Connection, route: &Route) -> Result<(), HttpError> {
     if let Some(requester) = connection.requester() {
         pacing::set_requester(Some(Rc::clone(requester)));
     }
@@ -442,97 +458,58 @@ fn begin_write(connection: &Connection, route: &Route<'_>) -> Result<(), HttpErr
         return Err(requester::abandoned().into());
     }
     // These take several steps, and must finish or undo what they have begun.
-    if route.is_local() || matches!(route, Route::Family(Family::Snapshot, _)) {
+    if route.is_local() || route.family == Family::Snapshot {
         pacing::set_requester(None);
     }
     Ok(())
 }
 
-/// Answers every request but Consul's for keys. Each future is boxed, so that its size does not add to the others'.
+/// Answers the routes that have no [`Handler::Call`], except Consul's requests for keys. Each future is boxed, so that its
+/// size does not add to the others'.
 #[inline(never)]
 fn other_routes<'a, G: Gateway>(
+    context: &'a Rc<Context<G>>,
     request: &'a Request<'a, G>,
     body: &'a mut Upload,
-    (route, served): (Route<'a>, Option<usize>),
 ) -> LocalFuture<'a, Outcome<G>> {
-    let (context, parts) = (request.context, request.parts);
-    match route {
-        Route::Kv(key) => Box::pin(kv::post::answer(request, body, key)),
-        Route::Txn => Box::pin(txn::answer(request, body)),
-        Route::Family(family, rest) => {
-            Box::pin(async move { dispatch::answer(request, body, (family, &rest, served)).await })
+    match (request.target.route.handler, request.target.key()) {
+        (_, Some(key)) => Box::pin(kv::post::answer(request, body, key.into())),
+        (Handler::Txn, _) => Box::pin(txn::answer(request, body)),
+        (Handler::Native, _) => Box::pin(native::upgrade(context, request)),
+        _ => {
+            let reply = outside_api(&context.rules.borrow(), request.parts, request.target);
+            Box::pin(std::future::ready(reply.map(Reply::restored)))
         }
-        Route::Fixed(endpoint) => Box::pin(fixed(request, body, endpoint)),
-        route => Box::pin(std::future::ready(match route {
-            Route::Ui(rest) => ui::answer(&context.rules.borrow(), &rest, &parts.headers),
-            Route::Root if context.rules.borrow().ui && ui::is_from_browser(&parts.headers) => {
-                Ok(ui::redirect(context.rules.borrow().ui_path()))
-            }
-            route => other(&parts.method, route, &parts.uri),
-        })),
     }
 }
 
-async fn fixed<G: Gateway>(
-    request: &Request<'_, G>,
-    body: &mut Upload,
-    endpoint: Endpoint,
-) -> Outcome<G> {
-    let (context, parts) = (request.context, request.parts);
-    let datacenter = (!endpoint.is_local()).then_some(&*context.info.datacenter);
-    let params = Params::of(parts, datacenter, &[])?;
-    if let Some(datacenter) = &params.dc {
-        return datacenters::forward(request, body, datacenter).await;
-    }
-    request.acquire(false)?;
-    context.check(endpoint, parts, &params).await?;
-    let style = context.style(params.pretty);
-    let document = match endpoint {
-        Endpoint::Reload => return agent::reload(&context.gateway).await,
-        Endpoint::Native => return native::upgrade(request, &params).await,
-        Endpoint::StatusLeader => return raft::leader(&context.gateway, style),
-        Endpoint::StatusPeers => raft::peers(&context.gateway.status(), style),
-        Endpoint::ClusterEvents => return cluster_events::answer(request, &params).await,
-        Endpoint::RaftActivity => activity::answer(context, &params).await?,
-        Endpoint::RaftConfiguration => {
-            params.wait()?;
-            let status = context.status(params.freshness()?).await?;
-            raft::configuration(&status, context.gateway.peer_set().index, style)
+/// Answers a request for `/`, for the dashboard, or for a path that is not served.
+fn outside_api(rules: &HttpRules, parts: &Parts, target: &Target<'_>) -> Outcome {
+    let uri = &parts.uri;
+    Err(match (target.route.handler, &target.rest) {
+        (Handler::Dashboard, _) => return ui::answer(rules, target.argument(), &parts.headers),
+        (Handler::Root, _) if rules.ui && ui::is_from_browser(&parts.headers) => {
+            return Ok(ui::redirect(rules.ui_path()));
         }
-        Endpoint::RaftPeer => {
-            raft::remove_peer(&context.gateway, &params).await?;
-            return Ok(Reply::new(StatusCode::OK, Content::Empty));
+        (Handler::Root, _) if parts.method == Method::GET => {
+            return Ok(Reply::text(StatusCode::OK, "curia agent\n".into()));
         }
-        Endpoint::TransferLeader => raft::transfer_leader(&context.gateway, &params, style).await?,
-    };
-    Ok(Reply::json(Content::Whole(document)))
-}
-
-fn other<R: RowStream>(
-    method: &Method,
-    route: Route<'_>,
-    uri: &Uri,
-) -> Result<Reply<R>, HttpError> {
-    Err(match route {
-        Route::Moved(path) => {
+        (_, Rest::Unserved(Unserved::Moved(path))) => {
             let location = match uri.query() {
                 Some(query) => format!("{path}?{query}"),
-                None => path,
+                None => path.clone(),
             };
             let location = HeaderValue::try_from(location.into_bytes())
                 .map_err(|_| HttpError::bad("Request path cannot be redirected"))?;
             return Ok(Reply::new(StatusCode::MOVED_PERMANENTLY, Content::Empty)
                 .header(header::LOCATION, location));
         }
-        Route::Unprintable => HttpError::bad(""),
-        Route::NotText => HttpError::bad("Path is not UTF-8"),
-        Route::BadEscape(text) => {
+        (_, Rest::Unserved(Unserved::Unprintable)) => HttpError::bad(""),
+        (_, Rest::Unserved(Unserved::NotText)) => HttpError::bad("Path is not UTF-8"),
+        (_, Rest::Unserved(Unserved::BadEscape(text))) => {
             HttpError::bad(format!("Invalid URL escape {text:?} in the path"))
         }
-        Route::Root if *method == Method::GET => {
-            return Ok(Reply::text(StatusCode::OK, "curia agent\n".into()));
-        }
-        Route::Unknown { v1: true } => unsupported::refusal(uri.path()),
+        (_, Rest::Unserved(Unserved::Unknown { v1: true })) => unsupported::refusal(uri.path()),
         _ => HttpError::new(
             StatusCode::NOT_FOUND,
             "Invalid URL path: if attempting to target the HTTP API, ensure the path starts with '/v1/'\n",

@@ -46,7 +46,7 @@ use crate::{
         body::Upload,
         plain::{Parser, PlainRequest},
     },
-    serve::{HttpService, reply_to, respond},
+    serve::{HttpService, reply_to, respond, target_of},
 };
 
 /// Requests that are served without waiting for input before other tasks run.
@@ -315,7 +315,9 @@ async fn serve<G: Gateway>(
             }
         };
         let (sending, is_last, is_refused) = {
-            let (mut reply, guards) = reply_to(&context, &connection, &parts, &mut body).await;
+            let target = target_of(&context, &parts);
+            let (mut reply, guards) =
+                reply_to(&context, &connection, &parts, &target, &mut body).await;
             if is_last {
                 reply = reply.header(header::CONNECTION, HeaderValue::from_static("close"));
             }
@@ -427,7 +429,8 @@ async fn serve_with_hyper<G: Gateway>(
         async move {
             let (parts, body) = request.into_parts();
             let mut body = Upload::new(body, &parts.headers);
-            let response = respond(context, connection, &parts, &mut body).await;
+            let target = target_of(context, &parts);
+            let response = respond(context, connection, &parts, &target, &mut body).await;
             // Without this header the request's body has been read, so the next byte starts a request.
             is_kept_alive.set(!response.headers().contains_key(header::CONNECTION));
             Ok::<_, Infallible>(response)

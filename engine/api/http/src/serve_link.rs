@@ -31,8 +31,8 @@ use crate::{
         native::NativeCaller,
         shared_queries,
     },
-    request::{body::Upload, params::Params, path},
-    serve::{HttpService, respond},
+    request::{body::Upload, params::Params},
+    serve::{HttpService, respond, target_of},
 };
 
 impl<G: Gateway> HttpService<G> {
@@ -100,7 +100,8 @@ async fn read_here<G: Gateway>(
     };
     let connection = Rc::new(Connection::of_link(origin, context.connections.clock()));
     let mut body = Upload::sized(bytes::Bytes::new(), 0);
-    let response = respond(context, &connection, &parts, &mut body).await;
+    let target = target_of(context, &parts);
+    let response = respond(context, &connection, &parts, &target, &mut body).await;
     Ok(response.map(LinkBody::of))
 }
 
@@ -139,12 +140,6 @@ fn start<G: Gateway>(
             internal_response(routes.answer(call).await)
         });
     }
-    if path::parse_target(&parts.method, &parts.uri).is_local() {
-        let why = "this endpoint is served only at an agent's own HTTP address";
-        let mut refusal = Response::new(bytes::Bytes::from(why).into());
-        *refusal.status_mut() = StatusCode::FORBIDDEN;
-        return Box::pin(ready(refusal));
-    }
     let node = parts.headers.get(X_CURIA_NODE);
     let node = node.map(|node| String::from_utf8_lossy(node.as_bytes()).into_owned());
     let connection = connection_of(context, peer, node);
@@ -155,7 +150,14 @@ fn start<G: Gateway>(
     };
     let context = Rc::clone(context);
     Box::pin(async move {
-        let response = respond(&context, &connection, &parts, &mut body).await;
+        let target = target_of(&context, &parts);
+        if target.route.is_local() {
+            let why = "this endpoint is served only at an agent's own HTTP address";
+            let mut refusal = Response::new(bytes::Bytes::from(why).into());
+            *refusal.status_mut() = StatusCode::FORBIDDEN;
+            return refusal;
+        }
+        let response = respond(&context, &connection, &parts, &target, &mut body).await;
         if is_read && response.status().is_server_error() && context.stopping.has_begun() {
             return not_acted_on();
         }

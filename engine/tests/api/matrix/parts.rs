@@ -11,7 +11,7 @@ mod waits;
 
 use std::collections::BTreeMap;
 
-use curia_gateway::route_table::ROUTES;
+use curia_http::ROUTES;
 use raw::{Answer, ask, ask_with};
 pub use row::Row;
 use row::{Ask, Mark};

@@ -1,6 +1,6 @@
 //! Authorizes reads of the native protocol and decides how their results are filtered.
 //!
-//! Over HTTP the route determines the permission (`engine/api/http/src/auth/permissions.rs`). Both tables lead to
+//! Over HTTP the route determines the permission (`engine/api/http/src/endpoints/routes.rs`). Both tables lead to
 //! the same permissions; `engine/tests/acl/native.rs` compares them. A query is rewritten to the form that
 //! the caller may run, for example with secrets hidden. Queries that only servers use are restricted to the
 //! operator, and so is a query that a later version adds, until it has a rule here.

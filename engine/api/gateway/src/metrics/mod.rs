@@ -24,7 +24,6 @@ use curia_runtime::{reactor::let_others_run, timer::sleep};
 use histogram::BUCKETS;
 
 pub use self::http::{Figure, HttpFigures};
-use crate::route_table::TIMED_ROUTES;
 
 /// Length of an interval, as in Consul.
 pub const INTERVAL: Duration = Duration::from_secs(10);
@@ -91,6 +90,11 @@ pub static TIMED: [&str; 17] = [
 
 /// The name of the timers of HTTP routes, which differ in their labels.
 const REQUESTS: &str = "consul.api.http";
+
+/// Most timers of HTTP routes. Each takes about 1 KiB on every executor.
+pub const ROUTE_TIMERS_MAX: usize = 152;
+
+const TIMERS: usize = TIMED.len() + ROUTE_TIMERS_MAX;
 
 /// The counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -215,11 +219,10 @@ pub struct Timer {
     pub route: Option<(&'static str, &'static str)>,
 }
 
-/// All timers, in the order of [`Figures::times`].
-pub fn timers() -> impl Iterator<Item = Timer> {
+/// The timers in the order of [`Figures::times`], given the labels `method` and `path` of those of HTTP routes.
+pub fn timers(routes: &'static [(&'static str, String)]) -> impl Iterator<Item = Timer> {
     let fixed = TIMED.iter().map(|name| Timer { name, route: None });
-    let routes = TIMED_ROUTES.names.iter();
-    let routes = routes.map(|(method, path)| Timer {
+    let routes = routes.iter().map(|(method, path)| Timer {
         name: REQUESTS,
         route: Some((*method, &**path)),
     });
@@ -238,7 +241,7 @@ pub struct Figures {
 impl Default for Figures {
     fn default() -> Self {
         Self {
-            times: timers().map(|_| Times::default()).collect(),
+            times: (0..TIMERS).map(|_| Times::default()).collect(),
             counts: [0; COUNTED.len()],
         }
     }
@@ -278,7 +281,7 @@ struct Block {
 impl Default for Block {
     fn default() -> Self {
         Self {
-            times: timers().map(|_| Cells::default()).collect(),
+            times: (0..TIMERS).map(|_| Cells::default()).collect(),
             counts: Counts::default(),
             status: Default::default(),
             http: Arc::default(),
@@ -347,7 +350,7 @@ impl Meter {
         self.add(what as usize, each, count);
     }
 
-    /// Records a request to the route with this index in [`TIMED_ROUTES`].
+    /// Records a request for the timer with this index in the labels of [`timers`].
     pub fn answered(&self, route: usize, took: Duration) {
         self.add(TIMED.len() + route, took, 1);
     }

@@ -4,15 +4,12 @@
 //!
 //! ```text
 //! token         extracts the token from a request
-//! permissions   the permission that each route requires
+//! permissions   the permission that a route requires
 //! agent         access to the services and checks of this server's agent
 //! ```
-//!
-//! One table ([`permissions`]) lists what every endpoint requires. An endpoint that is not listed is
-//! restricted to the operator, so a forgotten entry never leaves a new endpoint open.
 
 mod agent;
-mod permissions;
+pub(crate) mod permissions;
 mod token;
 
 pub(crate) use agent::{check_check, check_path, check_places, check_service};
@@ -23,7 +20,5 @@ pub(crate) use curia_gateway::auth::{
     must_read, must_see, sees_none, selects_among_hidden, unreadable_index, unreadable_wait,
     wrong_ops,
 };
-pub(crate) use permissions::{
-    Permission, of as need_of, of_fixed as need_of_fixed, reveals_secrets,
-};
+pub(crate) use permissions::{Need, Permission};
 pub(crate) use token::{presented_token, token_on_link};

@@ -8,8 +8,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use bytes::Bytes;
-use curia_gateway::{Gateway, ServerRequests};
+use curia_gateway::{ClusterView, Gateway, ServerRequests, dynamic::DynGateway};
 use curia_membership::{operator::Operation, survey::Topic};
 use curia_runtime::timer;
 use curia_syntax::go_compat::{parse_uint, quote};
@@ -18,17 +17,20 @@ use serde_json::{Value, json};
 use wire::ShardId;
 
 use super::{agent::info::document, survey::survey};
-use crate::{error::HttpError, handler::context::Context, request::params::Params};
+use crate::{
+    error::HttpError,
+    handler::call::{Call, Outcome},
+    response::reply::{Content, Reply},
+};
 
 /// How long the route waits for the leader's points.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How far the points of the whole cluster wait for those of a server whose clock is behind, seconds.
 const SKEW_S_MAX: u64 = 2;
 
-pub(crate) async fn answer<G: Gateway>(
-    context: &Context<G>,
-    params: &Params<'_>,
-) -> Result<Bytes, HttpError> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let (context, params) = (call.context, &call.params);
     let after = params.get("after").unwrap_or("0");
     let after_s = parse_uint(after).map_err(|_| {
         let after = quote(after);
@@ -60,10 +62,11 @@ pub(crate) async fn answer<G: Gateway>(
     activity["CommitIndex"] = status.commit.0.into();
     activity["AppliedIndex"] = status.applied.0.into();
     activity["Shards"] = (0..shards).map(|it| shard(&context.gateway, it)).collect();
-    Ok(document(&activity, context.style(params.pretty)))
+    let body = document(&activity, context.style(params.pretty));
+    Ok(Reply::json(Content::Whole(body)))
 }
 
-fn shard<G: Gateway>(gateway: &G, shard: u16) -> Value {
+fn shard(gateway: &DynGateway, shard: u16) -> Value {
     let status = gateway.shard_status(ShardId(shard));
     let leader = status.members.iter().find(|member| member.leader);
     json!({
@@ -74,7 +77,7 @@ fn shard<G: Gateway>(gateway: &G, shard: u16) -> Value {
     })
 }
 
-async fn of_leader<G: Gateway>(gateway: &G, after_s: u64) -> Option<Value> {
+async fn of_leader(gateway: &DynGateway, after_s: u64) -> Option<Value> {
     if gateway.status().leader.is_empty() {
         return None;
     }

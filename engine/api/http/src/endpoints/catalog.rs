@@ -9,7 +9,6 @@ use curia_fsm::{
     catalog::{CATALOG_NAME_BYTES_MAX, DeregisterRequest, RegisterRequest},
     records::RecordOp,
 };
-use curia_gateway::Gateway;
 use curia_link::lists::X_CURIA_ENDPOINTS;
 use curia_query::{
     CatalogQuery, RecordQuery,
@@ -21,7 +20,6 @@ use curia_state::{
     records::{Check, JsonText, Service, ServiceAddress, Weights},
 };
 use curia_syntax::go_compat::quote;
-use http::Method;
 use serde::{
     Deserialize, Deserializer,
     de::{Error as _, IgnoredAny},
@@ -41,67 +39,51 @@ use crate::{
     response::reply::{Content, Reply},
 };
 
-/// `/v1/catalog/<rest>`.
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
-    let allowed = match (name, argument) {
-        ("register" | "deregister", "") => Method::PUT,
-        ("datacenters" | "nodes" | "services", "")
-        | ("service" | "connect" | "node" | "node-services", _) => Method::GET,
-        _ => return call.unknown(),
-    };
-    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
-        return Ok(reply);
-    }
-    let about = match name {
-        "register" => return Box::pin(register(call)).await,
-        "deregister" => return Box::pin(deregister(call)).await,
-        "datacenters" => return datacenters(&call),
-        "nodes" => About::Nodes,
-        "services" => About::Services,
-        "node" => About::Node {
-            node: named(argument, "Missing node name")?,
-        },
-        "node-services" => About::NodeServices {
-            node: named(argument, "Missing node name")?,
-        },
-        _ => About::Service(Instances {
-            service: named(argument, "Missing service name")?,
-            connect: name == "connect",
-            tags: tags(&call),
-            passing: false,
-        }),
-    };
-    ask(&mut call, about).await
+pub(crate) async fn node(call: &mut Call<'_>) -> Outcome {
+    let node = named(call.argument(), "Missing node name")?;
+    ask(call, About::Node { node }).await
 }
 
-/// `/v1/health/<rest>`.
-pub(crate) async fn health<G: Gateway>(call: &mut Call<'_, G>, rest: &str) -> Outcome<G> {
-    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
-    if !["node", "checks", "state", "service", "connect"].contains(&name) {
-        return call.unknown();
-    }
-    if let Some(reply) = call.refuse_other_methods(&[Method::GET]) {
-        return Ok(reply);
-    }
-    let about = match name {
-        "node" => About::ChecksOfNode {
-            node: named(argument, "Missing node name")?,
-        },
-        "checks" => About::ChecksOfService {
-            service: named(argument, "Missing service name")?,
-        },
-        "state" => About::ChecksInState {
-            status: named(argument, "Missing check state")?,
-        },
-        _ => About::Health(Instances {
-            service: named(argument, "Missing service name")?,
-            connect: name == "connect",
-            tags: tags(call),
-            passing: passing(call)?,
-        }),
+pub(crate) async fn node_services(call: &mut Call<'_>) -> Outcome {
+    let node = named(call.argument(), "Missing node name")?;
+    ask(call, About::NodeServices { node }).await
+}
+
+/// The instances of a service, or with `connect` its proxies.
+pub(crate) async fn service(call: &mut Call<'_>, connect: bool) -> Outcome {
+    let instances = Instances {
+        service: named(call.argument(), "Missing service name")?,
+        connect,
+        tags: tags(call),
+        passing: false,
     };
-    ask(call, about).await
+    ask(call, About::Service(instances)).await
+}
+
+/// The same with their checks.
+pub(crate) async fn health(call: &mut Call<'_>, connect: bool) -> Outcome {
+    let instances = Instances {
+        service: named(call.argument(), "Missing service name")?,
+        connect,
+        tags: tags(call),
+        passing: passing(call)?,
+    };
+    ask(call, About::Health(instances)).await
+}
+
+pub(crate) async fn checks_of_node(call: &mut Call<'_>) -> Outcome {
+    let node = named(call.argument(), "Missing node name")?;
+    ask(call, About::ChecksOfNode { node }).await
+}
+
+pub(crate) async fn checks_of_service(call: &mut Call<'_>) -> Outcome {
+    let service = named(call.argument(), "Missing service name")?;
+    ask(call, About::ChecksOfService { service }).await
+}
+
+pub(crate) async fn checks_in_state(call: &mut Call<'_>) -> Outcome {
+    let status = named(call.argument(), "Missing check state")?;
+    ask(call, About::ChecksInState { status }).await
 }
 
 /// The name in a path. An empty one is refused with the text `missing`.
@@ -112,12 +94,12 @@ pub(super) fn named(argument: &str, missing: &'static str) -> Result<String, Htt
     }
 }
 
-fn tags<G: Gateway>(call: &Call<'_, G>) -> Vec<String> {
+fn tags(call: &Call<'_>) -> Vec<String> {
     call.params.all("tag").map(str::to_owned).collect()
 }
 
 /// `?passing`, which may have a value that Go takes for true or false.
-fn passing<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
+fn passing(call: &Call<'_>) -> Result<bool, HttpError> {
     match call.params.get("passing") {
         None | Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
         Some("" | "1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
@@ -125,7 +107,7 @@ fn passing<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
     }
 }
 
-async fn ask<G: Gateway>(call: &mut Call<'_, G>, about: About) -> Outcome<G> {
+pub(crate) async fn ask(call: &mut Call<'_>, about: About) -> Outcome {
     let params = &call.params;
     let near = match params.get("near").unwrap_or_default() {
         "_agent" => call.agent_node(),
@@ -200,7 +182,7 @@ fn has_cache(about: &About) -> bool {
     )
 }
 
-fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn datacenters(call: &Call<'_>) -> Outcome {
     let document = serde_json::json!(call.context.datacenters()).to_string();
     let document = call.styled(Bytes::from(document));
     let cache = match call.params.cached {
@@ -210,10 +192,10 @@ fn datacenters<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
     Ok(cache.add_headers(Reply::json(Content::Whole(document))))
 }
 
-async fn register<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn register(call: &mut Call<'_>) -> Outcome {
     let json = call.body().await?;
     let mut body: RegisterBody = decode(&json)?;
-    if is_elsewhere(&call, &body.datacenter) {
+    if is_elsewhere(call, &body.datacenter) {
         return call.forward(json, &body.datacenter).await;
     }
     refuse_peer(&body.peername)?;
@@ -288,10 +270,10 @@ pub(crate) fn check_reserved_meta(node: &str, service: &Service) -> Result<(), S
     ))
 }
 
-async fn deregister<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn deregister(call: &mut Call<'_>) -> Outcome {
     let json = call.body().await?;
     let body: DeregisterBody = decode(&json)?;
-    if is_elsewhere(&call, &body.datacenter) {
+    if is_elsewhere(call, &body.datacenter) {
         return call.forward(json, &body.datacenter).await;
     }
     if body.node.is_empty() {
@@ -306,14 +288,14 @@ async fn deregister<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     commit(call, RecordOp::Deregister(request)).await
 }
 
-async fn commit<G: Gateway>(mut call: Call<'_, G>, op: RecordOp) -> Outcome<G> {
+async fn commit(call: &mut Call<'_>, op: RecordOp) -> Outcome {
     let written = call.write(&op, "").await?;
     let style = call.context.style(call.params.pretty);
     Ok(Reply::written(written.ok, written.index.0, style))
 }
 
 /// Whether the `Datacenter` field of a body names another datacenter.
-fn is_elsewhere<G: Gateway>(call: &Call<'_, G>, datacenter: &str) -> bool {
+fn is_elsewhere(call: &Call<'_>, datacenter: &str) -> bool {
     !datacenter.is_empty() && datacenter != call.context.info.datacenter
 }
 

@@ -1,7 +1,6 @@
 //! `/v1/operator/events`: the recent events of all servers, newest first.
 
 use curia_acl::{Access, Resource};
-use curia_gateway::Gateway;
 use curia_membership::{
     events::{DeletedPrefix, EventKind, merged},
     survey::Topic,
@@ -12,8 +11,7 @@ use serde::Serialize;
 use super::{agent::info::document, survey::survey};
 use crate::{
     auth::Principal,
-    handler::request::{Outcome, Request},
-    request::params::Params,
+    handler::call::{Call, Outcome},
     response::reply::{Content, Reply},
 };
 
@@ -38,14 +36,12 @@ struct ShownEvent {
     deleted: Option<DeletedPrefix>,
 }
 
-pub(crate) async fn answer<G: Gateway>(
-    request: &Request<'_, G>,
-    params: &Params<'_>,
-) -> Outcome<G> {
-    let context = request.context;
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let (context, params) = (call.context, &call.params);
     let reports = survey(&context.gateway, Topic::Events).await?;
     let mut events = merged(reports.answered);
-    let principal = context.principal(request.parts, params).await?;
+    let principal = call.resolve_token(params).await?;
     let all = events.len();
     events.retain_mut(|(_, it)| {
         it.what

@@ -6,7 +6,6 @@ use curia_fsm::{
     config::{ConfigRequest, ConfigVerb},
     records::RecordOp,
 };
-use curia_gateway::Gateway;
 use curia_query::ConfigQuery;
 use curia_state::records::ConfigEntry;
 use curia_syntax::{
@@ -23,23 +22,16 @@ use crate::{
     response::reply::{Content, Reply},
 };
 
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let allowed: &[Method] = match rest {
-        "" => &[Method::PUT],
-        _ => &[Method::GET, Method::DELETE],
-    };
-    if let Some(reply) = call.refuse_other_methods(allowed) {
-        return Ok(reply);
-    }
-    let (kind, name) = rest.split_once('/').unwrap_or((rest, ""));
+pub(crate) async fn get_or_delete(call: &mut Call<'_>) -> Outcome {
+    let path = call.argument();
+    let (kind, name) = path.split_once('/').unwrap_or((path, ""));
     match call.parts.method {
-        Method::PUT => put(call).await,
         Method::DELETE => delete(call, kind, name).await,
         _ => get(call, kind, name).await,
     }
 }
 
-async fn get<G: Gateway>(mut call: Call<'_, G>, kind: &str, name: &str) -> Outcome<G> {
+async fn get(call: &mut Call<'_>, kind: &str, name: &str) -> Outcome {
     known(kind)?;
     let (kind, name) = (kind.to_owned(), name.to_owned());
     let asked = ReadOptions::parse(&call.params)?;
@@ -81,8 +73,8 @@ fn filtered(list: Bytes, filter: &Filter) -> Bytes {
     format!("[{}]", kept.join(",")).into()
 }
 
-async fn put<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    let cas = cas(&call)?;
+pub(crate) async fn put(call: &mut Call<'_>) -> Outcome {
+    let cas = cas(call)?;
     let body = call.body().await?;
     let mut entry = parse(&body)?;
     entry.modify_index = cas.unwrap_or(0);
@@ -90,12 +82,12 @@ async fn put<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         Some(_) => ConfigVerb::UpsertCas,
         None => ConfigVerb::Upsert,
     };
-    let written = write(&mut call, op, entry).await?;
+    let written = write(call, op, entry).await?;
     let style = call.context.style(call.params.pretty);
     Ok(Reply::written(written.ok, written.index.0, style))
 }
 
-async fn delete<G: Gateway>(mut call: Call<'_, G>, kind: &str, name: &str) -> Outcome<G> {
+async fn delete(call: &mut Call<'_>, kind: &str, name: &str) -> Outcome {
     known(kind)?;
     if name.is_empty() {
         return Err(HttpError::new(
@@ -103,7 +95,7 @@ async fn delete<G: Gateway>(mut call: Call<'_, G>, kind: &str, name: &str) -> Ou
             "Must provide both a kind and name to delete",
         ));
     }
-    let cas = cas(&call)?;
+    let cas = cas(call)?;
     let entry = ConfigEntry {
         kind: kind.to_owned(),
         name: name.to_owned(),
@@ -111,17 +103,17 @@ async fn delete<G: Gateway>(mut call: Call<'_, G>, kind: &str, name: &str) -> Ou
         ..ConfigEntry::default()
     };
     let Some(_) = cas else {
-        let written = write(&mut call, ConfigVerb::Delete, entry).await?;
+        let written = write(call, ConfigVerb::Delete, entry).await?;
         let document = call.styled("{}".into());
         return Ok(Reply::json(Content::Whole(document)).index(written.index.0));
     };
-    let written = write(&mut call, ConfigVerb::DeleteCas, entry).await?;
+    let written = write(call, ConfigVerb::DeleteCas, entry).await?;
     let style = call.context.style(call.params.pretty);
     Ok(Reply::written(written.ok, written.index.0, style))
 }
 
-async fn write<G: Gateway>(
-    call: &mut Call<'_, G>,
+async fn write(
+    call: &mut Call<'_>,
     op: ConfigVerb,
     entry: ConfigEntry,
 ) -> Result<curia_gateway::Written, HttpError> {
@@ -129,7 +121,7 @@ async fn write<G: Gateway>(
     call.write(&op, "").await
 }
 
-fn cas<G: Gateway>(call: &Call<'_, G>) -> Result<Option<u64>, HttpError> {
+fn cas(call: &Call<'_>) -> Result<Option<u64>, HttpError> {
     let cas = call.params.cas.as_deref();
     cas.map(|text| {
         parse_uint(text)

@@ -1,10 +1,9 @@
 //! `/v1/coordinate/…`: network coordinates, which model the round-trip times between nodes.
 
 use curia_fsm::{catalog::CoordinatesRequest, records::RecordOp};
-use curia_gateway::Gateway;
 use curia_query::{CoordinatesQuery, RecordQuery};
 use curia_state::records::{Coord, Coordinate};
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde::Deserialize;
 
 use crate::{
@@ -14,46 +13,31 @@ use crate::{
     response::reply::{Content, Reply},
 };
 
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
-    let allowed = match (name, argument) {
-        ("datacenters" | "nodes", "") | ("node", _) => Method::GET,
-        ("update", "") => Method::PUT,
-        _ => return call.unknown(),
-    };
-    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
-        return Ok(reply);
-    }
+pub(crate) async fn datacenters(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    // Servers measure round trips, and compute no coordinates.
+    let row = |name| serde_json::json!({"Datacenter": name, "AreaID": "wan", "Coordinates": []});
+    let rows = call.context.datacenters().into_iter().map(row);
+    let document = serde_json::Value::from_iter(rows).to_string().into();
+    Ok(Reply::json(Content::Whole(call.styled(document))))
+}
+
+pub(crate) async fn nodes(call: &mut Call<'_>) -> Outcome {
     let segment = call.params.get("segment").map(str::to_owned);
-    match name {
-        "update" => update(call).await,
-        "datacenters" => {
-            call.acquire(false)?;
-            // Servers measure round trips, and compute no coordinates.
-            let row =
-                |name| serde_json::json!({"Datacenter": name, "AreaID": "wan", "Coordinates": []});
-            let rows = call.context.datacenters().into_iter().map(row);
-            let document = serde_json::Value::from_iter(rows).to_string().into();
-            Ok(Reply::json(Content::Whole(call.styled(document))))
-        }
-        "nodes" => {
-            let question = CoordinatesQuery::Nodes { segment };
-            call.read(RecordQuery::Coordinates(question)).await
-        }
-        _ => {
-            if argument.is_empty() {
-                return Err(HttpError::bad("Missing node name"));
-            }
-            let node = argument.to_owned();
-            let question = CoordinatesQuery::Node { node, segment };
-            let asked = ReadOptions::parse(&call.params)?;
-            let (meta, document) = call.ask(asked, RecordQuery::Coordinates(question)).await?;
-            Ok(match &document[..] {
-                b"[]" => Reply::new(StatusCode::NOT_FOUND, Content::Empty).meta(meta),
-                _ => Reply::json(Content::Whole(call.styled(document))).meta(meta),
-            })
-        }
-    }
+    let question = CoordinatesQuery::Nodes { segment };
+    call.read(RecordQuery::Coordinates(question)).await
+}
+
+pub(crate) async fn node(call: &mut Call<'_>) -> Outcome {
+    let node = super::catalog::named(call.argument(), "Missing node name")?;
+    let segment = call.params.get("segment").map(str::to_owned);
+    let question = CoordinatesQuery::Node { node, segment };
+    let asked = ReadOptions::parse(&call.params)?;
+    let (meta, document) = call.ask(asked, RecordQuery::Coordinates(question)).await?;
+    Ok(match &document[..] {
+        b"[]" => Reply::new(StatusCode::NOT_FOUND, Content::Empty).meta(meta),
+        _ => Reply::json(Content::Whole(call.styled(document))).meta(meta),
+    })
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -73,7 +57,7 @@ struct CoordBody {
     height: f64,
 }
 
-async fn update<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn update(call: &mut Call<'_>) -> Outcome {
     let request = wanted(&call.body().await?)?;
     call.write(&RecordOp::Coordinates(request), "").await?;
     Ok(Reply::new(StatusCode::OK, Content::Empty))

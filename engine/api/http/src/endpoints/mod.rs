@@ -1,4 +1,4 @@
-//! The endpoints, one module per family below `/v1/`.
+//! The endpoints: their [table](routes), and one module per family below `/v1/`.
 
 pub(crate) mod acl;
 pub(crate) mod activity;
@@ -17,6 +17,7 @@ pub(crate) mod queries;
 pub(crate) mod raft;
 pub(crate) mod readiness;
 pub(crate) mod replication;
+pub(crate) mod routes;
 pub(crate) mod sessions;
 pub(crate) mod snapshot;
 pub(crate) mod status;

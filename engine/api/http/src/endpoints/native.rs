@@ -11,6 +11,7 @@ use crate::{
     auth,
     error::HttpError,
     handler::{
+        context::Context,
         native::NativeCaller,
         request::{Outcome, Request},
     },
@@ -19,10 +20,12 @@ use crate::{
 };
 
 pub(crate) async fn upgrade<G: Gateway>(
+    context: &Rc<Context<G>>,
     request: &Request<'_, G>,
-    params: &Params<'_>,
 ) -> Outcome<G> {
-    let (context, parts) = (request.context, request.parts);
+    let parts = request.parts;
+    let params = Params::of(parts, None, &[])?;
+    request.acquire(false)?;
     let protocol = HeaderValue::from_static(NATIVE_UPGRADE);
     if parts.version != Version::HTTP_11 || parts.headers.get(header::UPGRADE) != Some(&protocol) {
         let why = format!(
@@ -35,7 +38,7 @@ pub(crate) async fn upgrade<G: Gateway>(
     let token = auth::presented_token(&parts.headers, params.get("token")).unwrap_or_default();
     let token = Token::read(token.as_bytes()).map_err(|why| HttpError::bad(why.to_string()))?;
     let caller = NativeCaller {
-        context: Rc::clone(request.admitted.context()),
+        context: Rc::clone(context),
         connection: Rc::clone(request.connection),
     };
     let serve = match open(caller, token).await {

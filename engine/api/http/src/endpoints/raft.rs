@@ -1,7 +1,6 @@
 //! `/v1/status/…` and `/v1/operator/raft/…`: the peer set, and operations that the leader decides.
 
-use bytes::Bytes;
-use curia_gateway::{Gateway, ServerRequests};
+use curia_gateway::{ClusterView, Gateway, ServerRequests, dynamic::DynRows};
 use curia_membership::operator::{Operation, Selector};
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
@@ -11,12 +10,8 @@ use wire::{ClusterStatus, Failure, FailureKind, Index, Member};
 use super::agent::info::document;
 use crate::{
     error::HttpError,
-    handler::call::Outcome,
-    request::params::Params,
-    response::{
-        json::Style,
-        reply::{Content, Reply},
-    },
+    handler::call::{Call, Outcome},
+    response::reply::{Content, Reply},
 };
 
 /// The Raft protocol version that Consul's clients expect.
@@ -25,9 +20,16 @@ pub(crate) const RAFT_PROTOCOL: &str = "3";
 const X_CURIA_AFFILIATION: HeaderName = HeaderName::from_static("x-curia-affiliation");
 
 /// `"127.0.0.1:8300"`, or `""` while no leader is known.
-pub(crate) fn leader<G: Gateway>(gateway: &G, style: Style) -> Outcome<G> {
-    let reply = Reply::json(Content::Whole(document(&gateway.status().leader, style)));
+pub(crate) async fn leader(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let gateway = &call.context.gateway;
+    let reply = reply(call, &gateway.status().leader);
     with_affiliation(gateway, Ok(reply))
+}
+
+fn reply(call: &Call<'_>, body: &impl Serialize) -> Reply<DynRows> {
+    let style = call.context.style(call.params.pretty);
+    Reply::json(Content::Whole(document(body, style)))
 }
 
 /// Adds the header by which a client with several addresses keeps to one cluster.
@@ -44,14 +46,16 @@ pub(crate) fn with_affiliation<G: Gateway>(gateway: &G, outcome: Outcome<G>) -> 
 }
 
 /// The addresses of voters and non-voters. A wiped server and its replacement share one.
-pub(crate) fn peers(status: &ClusterStatus, style: Style) -> Bytes {
+pub(crate) async fn peers(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let status = call.context.gateway.status();
     let mut peers: Vec<&str> = Vec::new();
     for member in &status.members {
         if !peers.contains(&&*member.address) {
             peers.push(&member.address);
         }
     }
-    document(&peers, style)
+    Ok(reply(call, &peers))
 }
 
 #[derive(Serialize)]
@@ -74,8 +78,12 @@ struct RaftConfiguration<'a> {
     index: u64,
 }
 
-/// The peer set. `index` is that of its last change.
-pub(crate) fn configuration(status: &ClusterStatus, Index(index): Index, style: Style) -> Bytes {
+/// The peer set, with the index of its last change.
+pub(crate) async fn configuration(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    call.params.wait()?;
+    let status = &call.context.status(call.params.freshness()?).await?;
+    let Index(index) = call.context.gateway.peer_set().index;
     let servers = status
         .members
         .iter()
@@ -93,7 +101,7 @@ pub(crate) fn configuration(status: &ClusterStatus, Index(index): Index, style: 
             last_index: last_index(status, member),
         })
         .collect();
-    document(&RaftConfiguration { servers, index }, style)
+    Ok(reply(call, &RaftConfiguration { servers, index }))
 }
 
 /// The index of a server's last known entry. Only the leader knows it; other servers report 0 for all, as in Consul.
@@ -108,10 +116,9 @@ fn last_index(status: &ClusterStatus, member: &Member) -> u64 {
 }
 
 /// `DELETE /v1/operator/raft/peer`.
-pub(crate) async fn remove_peer<G: Gateway>(
-    gateway: &G,
-    params: &Params<'_>,
-) -> Result<(), HttpError> {
+pub(crate) async fn remove_peer(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let (gateway, params) = (&call.context.gateway, &call.params);
     let selector = match (params.get("id"), params.get("address")) {
         (Some(id), None) => Selector::NodeId(id.to_owned()),
         (None, Some(address)) => Selector::Address(address.to_owned()),
@@ -125,20 +132,19 @@ pub(crate) async fn remove_peer<G: Gateway>(
         }
     };
     let removed = gateway.server()?.operate(Operation::Remove(selector)).await;
-    removed.map(drop).map_err(operation_error)
+    removed.map_err(operation_error)?;
+    Ok(Reply::new(StatusCode::OK, Content::Empty))
 }
 
 /// `POST /v1/operator/raft/transfer-leader`.
-pub(crate) async fn transfer_leader<G: Gateway>(
-    gateway: &G,
-    params: &Params<'_>,
-    style: Style,
-) -> Result<Bytes, HttpError> {
+pub(crate) async fn transfer_leader(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let (gateway, params) = (&call.context.gateway, &call.params);
     let id = params.get("id").filter(|id| !id.is_empty());
     let target = id.map(|id| Selector::NodeId(id.to_owned()));
     let transferred = gateway.server()?.operate(Operation::Transfer(target)).await;
     transferred.map_err(operation_error)?;
-    Ok(document(&json!({ "Success": true }), style))
+    Ok(reply(call, &json!({ "Success": true })))
 }
 
 /// The response to a failed operation. A refusal has the leader's text without a prefix, as in Consul.

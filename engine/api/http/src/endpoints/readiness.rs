@@ -1,6 +1,6 @@
 //! `/v1/agent/ready`: the readiness probe, which Consul lacks.
 
-use curia_gateway::Gateway;
+use curia_gateway::AgentProcess;
 use http::StatusCode;
 
 use super::agent::info;
@@ -9,7 +9,7 @@ use crate::{
     response::reply::{Content, Reply},
 };
 
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let (status, reason) = match call.context.gateway.readiness().await {
         Ok(()) => (StatusCode::OK, String::new()),

@@ -19,13 +19,8 @@ use crate::{
 };
 
 /// `/v1/operator/replication` lists what replication would replace, and `…/confirm` allows it.
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let confirms = rest == "confirm";
-    let access = if confirms {
-        Access::Write
-    } else {
-        Access::Read
-    };
+pub(crate) async fn answer(call: &mut Call<'_>, access: Access) -> Outcome {
+    let confirms = access == Access::Write;
     call.acquire(false)?;
     call.principal().await?.must(Resource::Acl, b"", access)?;
     let context = call.context;
@@ -35,21 +30,21 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
             true => Err(HttpError::bad(format!(
                 "{own} is the primary datacenter: send the confirmation to a secondary one"
             ))),
-            false => listing(&call, own, "primary", None),
+            false => listing(call, own, "primary", None),
         };
     };
     let primary = &wan.state.own.primary;
     let Some(pending) = wan.inspect(&context.gateway).await? else {
-        return listing(&call, primary, "replicating", None);
+        return listing(call, primary, "replicating", None);
     };
     if !confirms {
         // After a restore in the primary, the leader only has to store the source again.
         let kind = Kind::replicated(pending.source.acls)[0];
         let state = wan.access_state(&context.gateway, kind).await?;
         return match pending.losses.is_empty() {
-            true if state == AccessState::Following => listing(&call, primary, "replicating", None),
-            true => listing(&call, primary, "starting", None),
-            false => listing(&call, primary, "awaiting-confirmation", Some(&pending)),
+            true if state == AccessState::Following => listing(call, primary, "replicating", None),
+            true => listing(call, primary, "starting", None),
+            false => listing(call, primary, "awaiting-confirmation", Some(&pending)),
         };
     }
     let Some(id) = call.params.get("id").filter(|id| !id.is_empty()) else {
@@ -65,15 +60,10 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     }
     let lost = pending.losses.len();
     log::warn!(target: "agent.server.replication", "an operator has confirmed replication: primary={primary} objects_lost={lost}");
-    listing(&call, primary, "replicating", Some(&pending))
+    listing(call, primary, "replicating", Some(&pending))
 }
 
-fn listing<G: Gateway>(
-    call: &Call<'_, G>,
-    primary: &str,
-    state: &str,
-    pending: Option<&Pending>,
-) -> Outcome<G> {
+fn listing(call: &Call<'_>, primary: &str, state: &str, pending: Option<&Pending>) -> Outcome {
     let losses = pending.iter().flat_map(|pending| &pending.losses);
     let objects = losses.map(|(id, name, is_replaced)| {
         let action = if *is_replaced { "replace" } else { "delete" };
@@ -89,7 +79,7 @@ fn listing<G: Gateway>(
 }
 
 /// `/v1/acl/replication`: Consul's `structs.ACLReplicationStatus`, as the leader has it.
-pub(crate) async fn acl_status<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn acl_status(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let context = call.context;
     let wan = context.wan.get().filter(|wan| wan.state.is_secondary());
@@ -115,10 +105,10 @@ pub(crate) async fn acl_status<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
         "LastError": time(error_time),
         "LastErrorMessage": error.unwrap_or_default(),
     });
-    reply(&call, &document)
+    reply(call, &document)
 }
 
-fn reply<G: Gateway>(call: &Call<'_, G>, document: &Value) -> Outcome<G> {
+fn reply(call: &Call<'_>, document: &Value) -> Outcome {
     let json = curia_query::json(document).into();
     Ok(Reply::json(Content::Whole(call.styled(json))))
 }

@@ -1,7 +1,7 @@
 //! `/v1/operator/status`: the verdict on the cluster, with its problems and each server's figures.
 
 use curia_acl::{Access, Resource};
-use curia_gateway::Gateway;
+use curia_gateway::AgentProcess;
 use curia_membership::{
     status::{Observation, Status, assess},
     survey::Topic,
@@ -27,17 +27,17 @@ const X_CURIA_OUTDATED: HeaderName = HeaderName::from_static("x-curia-outdated")
 
 /// An outdated server cannot check a token, and so gives no status. The header tells its error from a lost quorum,
 /// whose remedy would make a second cluster of it.
-pub(crate) fn refusal_of_outdated_server<G: Gateway>(error: HttpError) -> Outcome<G> {
+pub(crate) fn refusal_of_outdated_server(error: HttpError) -> Outcome {
     Ok(Reply::refusal(error).header(X_CURIA_OUTDATED, HeaderValue::from_static("true")))
 }
 
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let sees_accessors = call
         .principal()
         .await?
         .may(Resource::Acl, b"", Access::Read);
-    let reports = survey::<G, Observation>(&call.context.gateway, Topic::Status).await?;
+    let reports = survey::<Observation>(&call.context.gateway, Topic::Status).await?;
     let members = Vec::from_iter(reports.answered.into_iter().map(|(_, member)| member));
     let status = assess(&call.context.info.node_name, &members, sees_accessors);
     let style = call.context.style(call.params.pretty);
@@ -45,11 +45,11 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// Gets the status from a server, which also authorizes the request, and adds this client agent's own problems.
-pub(crate) async fn at_client_agent<G: Gateway>(
-    request: &Request<'_, G>,
+pub(crate) async fn at_client_agent(
+    request: &Request<'_>,
     body: &mut Upload,
     servers: &Destination,
-) -> Outcome<G> {
+) -> Outcome {
     let context = request.context;
     let params = Params::of(request.parts, Some(&context.info.datacenter), &[])?;
     let mut reply = relay(request, request.parts, body, servers, None).await?;

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_budget::{Budget, Charge, Kind};
 use curia_gateway::{
-    Gateway, ServerRequests,
+    ClusterView, Gateway, ServerRequests,
     auth::{ask, unix_time_ns},
+    dynamic::DynGateway,
     json_stream::JsonStream,
 };
 use curia_membership::{
@@ -43,8 +44,8 @@ pub(super) struct Reports<T> {
     pub(super) unreachable: Vec<String>,
 }
 
-pub(super) async fn survey<G: Gateway, T: DeserializeOwned>(
-    gateway: &G,
+pub(super) async fn survey<T: DeserializeOwned>(
+    gateway: &DynGateway,
     topic: Topic,
 ) -> Result<Reports<T>, HttpError> {
     let json = gateway.server()?.operate(Operation::Survey(topic)).await?;
@@ -64,22 +65,22 @@ pub(super) async fn survey<G: Gateway, T: DeserializeOwned>(
     })
 }
 
-pub(crate) async fn servers<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn servers(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
-    let reports = survey::<G, Resources>(&call.context.gateway, Topic::Resources).await?;
+    let reports = survey::<Resources>(&call.context.gateway, Topic::Resources).await?;
     let servers = Vec::from_iter(reports.answered.iter().map(|(_, report)| report));
     let shown = serde_json::json!({ "Servers": servers, "Unreachable": reports.unreachable });
     let style = call.context.style(call.params.pretty);
     Ok(Reply::json(Content::Whole(document(&shown, style))))
 }
 
-pub(crate) async fn top<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn top(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let principal = call.principal().await?;
     let sees_accessors = principal.may(Resource::Acl, b"", Access::Read);
     call.acl_filtered
         .set(Some(!sees_accessors && principal.reports_filtering()));
-    let reports = survey::<G, Vec<ClientLoad>>(&call.context.gateway, Topic::Top).await?;
+    let reports = survey::<Vec<ClientLoad>>(&call.context.gateway, Topic::Top).await?;
     let parts = reports.answered.into_iter().flat_map(|(_, report)| report);
     let mut clients = ClientLoad::heaviest(parts.map(|mut part| {
         if !sees_accessors {
@@ -94,7 +95,7 @@ pub(crate) async fn top<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// Adds the description of each token whose accessor is shown. It reads this server's state, which needs no leader.
-pub(super) async fn describe<G: Gateway>(gateway: &G, clients: &mut [ClientLoad]) {
+pub(super) async fn describe(gateway: &DynGateway, clients: &mut [ClientLoad]) {
     for client in clients
         .iter_mut()
         .filter(|it| Uuid::parse(&it.accessor_id).is_some())
@@ -106,7 +107,7 @@ pub(super) async fn describe<G: Gateway>(gateway: &G, clients: &mut [ClientLoad]
                 hide_secrets: true,
             },
         };
-        let Ok(token) = ask::<G, serde_json::Value>(gateway, ReadMode::Stale, &query.into()).await
+        let Ok(token) = ask::<_, serde_json::Value>(gateway, ReadMode::Stale, &query.into()).await
         else {
             return;
         };
@@ -130,10 +131,10 @@ struct Client<'a> {
 /// The server that hears each client, and the client's version.
 type Heard = AHashMap<NodeId, Rc<(String, String)>>;
 
-pub(crate) async fn clients<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn clients(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let principal = call.principal().await?;
-    let reports = survey::<G, Box<RawValue>>(&call.context.gateway, Topic::Clients).await?;
+    let reports = survey::<Box<RawValue>>(&call.context.gateway, Topic::Clients).await?;
     let nodes = call.context.gateway.client_nodes();
     let heard = heard(&reports.answered).await?;
     let may_report = principal.reports_filtering() && !principal.may_read_all(Resource::Node);

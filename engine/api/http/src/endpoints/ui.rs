@@ -10,26 +10,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     error::HttpError,
-    request::path::Route,
     response::reply::{Content, Reply},
 };
 
 /// How the dashboard's script reaches the API from a path of one segment.
 const API_FROM_DASHBOARD: &str = "`../v1/";
-
-/// The route of `path` at an agent whose dashboard is at `/<ui_path>/` instead of `/ui/`.
-pub(crate) fn relocate<'p>(route: Route<'p>, path: &str, ui_path: &str) -> Route<'p> {
-    if !matches!(route, Route::Ui(_) | Route::Unknown { v1: false }) {
-        return route;
-    }
-    let rest = path
-        .strip_prefix('/')
-        .and_then(|path| path.strip_prefix(ui_path));
-    match rest {
-        Some(rest) if rest.is_empty() || rest.starts_with('/') => Route::Ui(rest.to_owned()),
-        _ => Route::Unknown { v1: false },
-    }
-}
 
 /// A file of the dashboard at `/<ui_path>/`, whose relative URL of the API must leave each segment of that path.
 fn contents(bytes: &'static [u8], ui_path: &str) -> Bytes {
@@ -43,10 +28,10 @@ fn contents(bytes: &'static [u8], ui_path: &str) -> Bytes {
     }
 }
 
-/// Answers a GET of the dashboard's path followed by `rest`, which is empty or begins with a slash.
+/// Answers a GET of a file of the dashboard; `None` for the dashboard's path without a slash.
 pub(crate) fn answer<R: RowStream>(
     rules: &HttpRules,
-    rest: &str,
+    file: Option<&str>,
     headers: &HeaderMap,
 ) -> Result<Reply<R>, HttpError> {
     let ui_path = rules.ui_path();
@@ -57,7 +42,7 @@ pub(crate) fn answer<R: RowStream>(
              and reload\n",
         ));
     }
-    let Some(path) = rest.strip_prefix('/') else {
+    let Some(path) = file else {
         return Ok(redirect(ui_path.rsplit('/').next().unwrap_or(ui_path)));
     };
     let asset = curia_ui::asset(path).ok_or_else(|| {

@@ -1,9 +1,7 @@
 //! `/v1/operator/usage`: counts of what is registered in the catalog.
 
 use bytes::Bytes;
-use curia_gateway::Gateway;
 use curia_query::usage::UsageQuery;
-use http::Method;
 use serde_json::Value;
 use wire::limits::REPLY_BYTES_MAX;
 
@@ -14,16 +12,13 @@ use crate::{
     response::reply::{Content, Reply},
 };
 
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    if let Some(reply) = call.refuse_other_methods(&[Method::GET]) {
-        return Ok(reply);
-    }
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     let asked = ReadOptions::parse(&call.params)?;
     let datacenter = call.context.info.datacenter.clone();
     let question = UsageQuery { datacenter };
     let (meta, mut document) = call.ask(asked, question.into()).await?;
     if call.params.get("global").is_some() && !call.params.denies("global") {
-        document = with_other_datacenters(&call, document).await;
+        document = with_other_datacenters(call, document).await;
     }
     let level = Level::new(&meta, asked.mode()).filtered(false);
     let document = call.styled(level.after(&document));
@@ -32,7 +27,7 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// Adds the usage of the other datacenters. As in Consul, those that fail or refuse are left out.
-async fn with_other_datacenters<G: Gateway>(call: &Call<'_, G>, own: Bytes) -> Bytes {
+async fn with_other_datacenters(call: &Call<'_>, own: Bytes) -> Bytes {
     let (context, others) = (call.context, call.context.datacenters().split_off(1));
     let Some(wan) = context.wan.get().filter(|_| !others.is_empty()) else {
         return own;

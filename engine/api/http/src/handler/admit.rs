@@ -26,7 +26,6 @@ use curia_gateway::{
     auth::with_bootstrap_hint,
     metrics::Counted,
     rate_limit::Rated,
-    route_table::{ROUTES, TIMED_ROUTES},
 };
 use curia_link::{KvRequest, check_rules};
 use curia_runtime::{
@@ -36,7 +35,12 @@ use curia_runtime::{
 use http::{Method, StatusCode, request::Parts};
 use wire::Failure;
 
-use super::{audit, context::Context, rate_limit};
+use super::{
+    audit,
+    context::{Context, Shared},
+    rate_limit,
+    route::{Audit, Family, Route, Target},
+};
 use crate::{
     auth::{self, AclResolver, Principal, Purpose},
     connection::{
@@ -48,14 +52,7 @@ use crate::{
         socket::Connection,
     },
     error::HttpError,
-    request::{
-        body::BodyLimit,
-        browser::Provenance,
-        class::Class,
-        command, head,
-        params::Params,
-        path::{Family, Route},
-    },
+    request::{body::BodyLimit, browser::Provenance, class::Class, command, head, params::Params},
     response::reply::Finished,
 };
 
@@ -80,16 +77,14 @@ pub(crate) struct Incoming<'r> {
     pub(crate) form: Form<'r>,
     pub(crate) connection: &'r Connection,
     pub(crate) method: &'r Method,
-    pub(crate) route: &'r Route<'r>,
-    /// The index of `route` in the route table, if it is served.
-    pub(crate) served: Option<usize>,
+    pub(crate) target: &'r Target<'r>,
     pub(crate) class: Class,
     pub(crate) begun: Instant,
 }
 
 /// A request that is being answered. Dropping it records that its client has gone.
-pub(crate) struct Admitted<G: Gateway> {
-    context: Rc<Context<G>>,
+pub(crate) struct Admitted {
+    context: Rc<Shared>,
     class: Class,
     /// The request's permit, once it has one. [`Self::finish`] passes it on to the response.
     pub(super) permit: Cell<Option<Permit>>,
@@ -97,7 +92,7 @@ pub(crate) struct Admitted<G: Gateway> {
     /// turn out to only read. A request that may block is counted as soon as its token is resolved.
     pub(super) uncounted: Cell<Option<Box<Uncounted>>>,
     begun: Instant,
-    /// The index of its timer in [`TIMED_ROUTES`].
+    /// The index of its timer.
     timer: Option<usize>,
     is_server_error: bool,
     is_kv: bool,
@@ -119,12 +114,17 @@ pub(crate) struct Refusal {
 
 /// Begins the record of a request, and decides whether it is served.
 pub(crate) fn admit<G: Gateway>(
-    context: &Rc<Context<G>>,
+    context: &Context<G>,
     request: &Incoming<'_>,
-) -> Result<Admitted<G>, Refusal> {
+) -> Result<Admitted, Refusal> {
+    let route = request.target.route;
     context.load.requests_total.update(|count| count + 1);
     let uncounted = Uncounted {
-        route: request.served.map_or("unknown", |at| ROUTES[at].pattern),
+        route: if route.is_served() {
+            route.pattern
+        } else {
+            "unknown"
+        },
         is_write: !request.method.is_safe(),
         bytes: match request.form {
             Form::Http(_) => 0,
@@ -132,16 +132,16 @@ pub(crate) fn admit<G: Gateway>(
         },
     };
     // A transaction may turn out to only read.
-    let is_unknown = context.awaits_token() || matches!(request.route, Route::Txn);
+    let is_unknown = context.awaits_token() || route.family == Family::Txn;
     let mut admitted = Admitted {
-        context: Rc::clone(context),
+        context: Rc::clone(&context.shared),
         class: request.class,
         permit: Cell::new(None),
         uncounted: Cell::new(uncounted.defer_if(is_unknown)),
         begun: request.begun,
-        timer: (request.served).and_then(|served| TIMED_ROUTES.name(served, request.method)),
+        timer: request.target.timer,
         is_server_error: false,
-        is_kv: matches!(request.route, Route::Kv(_)),
+        is_kv: route.family == Family::Key,
         has_foreign_host: false,
         is_write: Cell::new(!request.method.is_safe()),
         applied_index: Cell::new(0),
@@ -152,7 +152,7 @@ pub(crate) fn admit<G: Gateway>(
         ),
         line: request.access_log_line(),
     };
-    match admitted.check(request) {
+    match admitted.check(context, request) {
         Ok(()) => {
             if let Some(audited) = &admitted.audited
                 && !admitted.has_foreign_host
@@ -178,7 +178,7 @@ impl Incoming<'_> {
 
     /// Whether its response may have a secret that its sender has not brought.
     fn reveals_secrets(&self, resolver: &AclResolver) -> bool {
-        let (Form::Http(parts), Route::Family(family, rest)) = (self.form, self.route) else {
+        let Form::Http(parts) = self.form else {
             return false;
         };
         let reads_default_token = || {
@@ -186,17 +186,24 @@ impl Incoming<'_> {
             auth::presented_token(&parts.headers, params.get("token")).is_none()
                 && resolver.token_of(None) != ANONYMOUS_SECRET
         };
-        auth::reveals_secrets(self.method, *family, rest)
-            || *family == Family::Acl && rest == "token/self" && reads_default_token()
+        self.target.reveals_secrets(self.method)
+            || self.target.route.audit == Audit::OwnToken && reads_default_token()
     }
 
     fn audit(&self, begin: BeginAudit<'_>) -> Audited {
         match self.form {
-            Form::Http(parts) => audit::of_http(parts, self.connection, self.served, begin),
+            Form::Http(parts) => audit::of_http(parts, self.connection, self.target.route, begin),
             Form::Command(command) => {
                 let peer = self.connection.origin().and_then(|origin| origin.address);
                 let target = command::target(command);
-                audit::of_command(self.method, &target, command.token, peer, begin)
+                audit::of_command(
+                    self.method,
+                    self.target.route,
+                    &target,
+                    command.token,
+                    peer,
+                    begin,
+                )
             }
         }
     }
@@ -212,13 +219,12 @@ impl Incoming<'_> {
     }
 }
 
-impl<G: Gateway> Admitted<G> {
-    pub(crate) fn context(&self) -> &Rc<Context<G>> {
-        &self.context
-    }
-
-    fn check(&mut self, request: &Incoming<'_>) -> Result<(), HttpError> {
-        let context = &*self.context;
+impl Admitted {
+    fn check<G: Gateway>(
+        &mut self,
+        context: &Context<G>,
+        request: &Incoming<'_>,
+    ) -> Result<(), HttpError> {
         if let Form::Http(parts) = request.form {
             head::check(parts)?;
             // A link carries none of these headers: the agent that received the request has judged it.
@@ -231,7 +237,7 @@ impl<G: Gateway> Admitted<G> {
                 }
             }
         }
-        let rated = rate_limit::rated(request.method, request.route);
+        let rated = rate_limit::rated(request.method, request.target.route);
         context.check_request(request.connection, request.method, request.path(), rated)?;
         if let Form::Command(command) = request.form {
             let limit = BodyLimit::of_value(&context.limits());
@@ -245,6 +251,7 @@ impl<G: Gateway> Admitted<G> {
 
     /// Acquires a permit for `demand`, in place of any that the request has, or refuses it with status 429.
     /// `connection` is `None` if other requests share it.
+    #[inline]
     pub(super) fn acquire(
         &self,
         demand: Demand,
@@ -266,6 +273,7 @@ impl<G: Gateway> Admitted<G> {
     }
 
     /// The memory of a blocking query or watch beyond [`WAITER_BYTES`], bytes.
+    #[inline]
     fn more_bytes(&self, demand: Demand, connection: &Connection) -> usize {
         match demand {
             Demand::Watch => 0,
@@ -296,6 +304,7 @@ impl<G: Gateway> Admitted<G> {
     }
 
     /// Notes what a write has done.
+    #[inline]
     pub(crate) fn note(&self, effect: Effect) {
         if let Effect::Applied(index) = effect {
             self.applied_index.set(index);
@@ -322,9 +331,16 @@ impl<G: Gateway> Admitted<G> {
     }
 
     /// Adds to the record of an HTTP request what was not known at its start.
-    pub(super) fn amend(&mut self, parts: &Parts, connection: &Connection, status: StatusCode) {
+    #[inline]
+    pub(crate) fn amend(
+        &mut self,
+        route: &Route,
+        parts: &Parts,
+        connection: &Connection,
+        status: StatusCode,
+    ) {
         if let Some(audited) = &mut self.audited {
-            audit::amend(audited, parts, connection, status);
+            audit::amend(audited, route, parts, connection, status);
         }
         // The log level may have changed while a blocking query has waited.
         if self.line.is_none() {
@@ -333,6 +349,7 @@ impl<G: Gateway> Admitted<G> {
     }
 
     /// Records the end of the request. The result must be kept until the response's body has been produced.
+    #[inline]
     pub(crate) fn finish(mut self, status: StatusCode) -> Finished {
         self.is_server_error = status.is_server_error();
         if let Some(audited) = self.audited.take() {
@@ -345,8 +362,9 @@ impl<G: Gateway> Admitted<G> {
     }
 }
 
-impl<G: Gateway> Drop for Admitted<G> {
+impl Drop for Admitted {
     /// Counts the request. If it is not finished, its audit entry and its line record that when they are dropped.
+    #[inline]
     fn drop(&mut self) {
         let meter = &self.context.meter;
         if let Some(timer) = self.timer {
@@ -359,9 +377,10 @@ impl<G: Gateway> Drop for Admitted<G> {
     }
 }
 
-impl<G: Gateway> Context<G> {
+impl Shared {
     /// Acquires a permit for a request of any protocol, or refuses it with status 429.
     /// A blocking query or watch is charged `more_bytes` beyond [`WAITER_BYTES`].
+    #[inline]
     pub(super) fn permit(
         &self,
         class: Class,
@@ -384,7 +403,9 @@ impl<G: Gateway> Context<G> {
         }
         Permit::acquire(&self.load, &limits, demand, class.rank())
     }
+}
 
+impl<G: Gateway> Context<G> {
     /// Applies `http_config` and then the rate limit to a request of any protocol.
     pub(super) fn check_request(
         &self,

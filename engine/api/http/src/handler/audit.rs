@@ -8,7 +8,6 @@ use std::{borrow::Cow, net::SocketAddr};
 use curia_gateway::{
     RowStream, Written,
     audit::{Audited, AuditedRequest, Effect, HIDDEN, Object, abbreviated, has_byte, text_of},
-    route_table::ROUTES,
 };
 use curia_link::{LinkBody, LinkError};
 use http::{Method, StatusCode, header, request::Parts};
@@ -16,7 +15,11 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use wire::{Failure, Uuid};
 
-use super::{admit::BeginAudit, call::RECORD_BODY_BYTES_MAX};
+use super::{
+    admit::BeginAudit,
+    call::RECORD_BODY_BYTES_MAX,
+    route::{Audit, Route},
+};
 use crate::{
     auth,
     connection::{
@@ -24,7 +27,7 @@ use crate::{
         socket::{Connection, address_text},
     },
     error::is_rejection,
-    request::{params::Params, path, routes},
+    request::params::Params,
     response::{
         head::{INDEX, KNOWN_LEADER},
         reply::{Content, Reply},
@@ -85,22 +88,17 @@ const NAME_BYTES_MAX: usize = 24;
 /// body with six.
 const WRITTEN_BYTES_MAX: usize = 8 * RECORD_BODY_BYTES_MAX;
 
-/// Describes an HTTP request to `begin`. `served` is its index in [`ROUTES`].
+/// Describes an HTTP request to `begin`.
 pub(super) fn of_http(
     parts: &Parts,
     connection: &Connection,
-    served: Option<usize>,
+    route: &Route,
     begin: BeginAudit<'_>,
 ) -> Audited {
     let path = decoded(parts.uri.path());
-    let pattern = served.map(|at| ROUTES[at].pattern);
-    let is_renewal = parts.method == Method::PUT
-        && pattern.is_some_and(|it| it.starts_with("/v1/session/renew/"));
-    let needs_no_rule = matches!(
-        pattern,
-        Some("/v1/acl/login" | "/v1/acl/bootstrap" | "/v1/query" | "/v1/query/{id}")
-    );
-    describe(parts, connection, &endpoint(&path, pattern), |request| {
+    let is_renewal = parts.method == Method::PUT && route.audit == Audit::Renewal;
+    let needs_no_rule = matches!(route.audit, Audit::NewToken | Audit::Query);
+    describe(parts, connection, &endpoint(&path, route), |request| {
         begin(&AuditedRequest {
             is_renewal,
             needs_no_rule,
@@ -112,17 +110,16 @@ pub(super) fn of_http(
 /// Adds what the status of an HTTP request shows to be harmless.
 pub(super) fn amend(
     audited: &mut Audited,
+    route: &Route,
     parts: &Parts,
     connection: &Connection,
     status: StatusCode,
 ) {
     // Success shows that the path holds an accessor, and not a secret that was mistaken for one. `OPTIONS` succeeds
     // for any path.
-    if status == StatusCode::OK && parts.method != Method::OPTIONS {
+    if route.audit == Audit::Token && status == StatusCode::OK && parts.method != Method::OPTIONS {
         let path = decoded(parts.uri.path());
-        if path.starts_with(TOKENS) {
-            describe(parts, connection, &path, |request| audited.restate(request));
-        }
+        describe(parts, connection, &path, |request| audited.restate(request));
     }
 }
 
@@ -149,16 +146,12 @@ pub(super) fn effect_in<R: RowStream>(reply: &Reply<R>) -> Effect {
     }
 }
 
-/// Whether a request deletes its own token.
-pub(super) fn is_logout(parts: &Parts) -> bool {
-    parts.method == Method::POST && decoded(parts.uri.path()) == "/v1/acl/logout"
-}
-
 /// Names the object that a forwarded request has written, which only the body of its successful `response` shows.
 /// It also reads as much of the body as [`effect_in`] needs.
 pub(super) async fn name_written(
     audited: &Audited,
-    parts: &Parts,
+    route: &Route,
+    method: &Method,
     response: &mut LinkBody,
 ) -> Result<(), LinkError> {
     #[derive(Default, Deserialize)]
@@ -172,16 +165,9 @@ pub(super) async fn name_written(
         name: String,
     }
     let broken = |why| LinkError::OutcomeUnknown(format!("the server's response broke off: {why}"));
-    let path = decoded(parts.uri.path());
-    let name = path
-        .strip_prefix("/v1/acl/")
-        .and_then(|it| it.split('/').next());
-    let kind = match name.filter(|_| matches!(parts.method, Method::PUT | Method::POST)) {
-        Some("token" | "bootstrap" | "login") => "token",
-        Some("policy") => "policy",
-        Some("role") => "role",
-        Some("auth-method") => "auth-method",
-        Some("binding-rule") => "binding-rule",
+    let kind = match matches!(*method, Method::PUT | Method::POST).then_some(route.audit) {
+        Some(Audit::Token | Audit::NewToken) => "token",
+        Some(Audit::Object(kind)) => kind,
         _ if audited.lacks_effect() => {
             return response.buffer(b"false\n".len()).await.map_err(broken);
         }
@@ -202,17 +188,17 @@ pub(super) async fn name_written(
 /// those of its HTTP equivalent.
 pub(crate) fn of_command(
     method: &Method,
+    route: &Route,
     target: &str,
     token: &str,
     peer: Option<SocketAddr>,
     begin: BeginAudit<'_>,
 ) -> Audited {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let served = routes::place_of(&path::parse(method, path));
     begin(&AuditedRequest {
         token: Some(auth::token_on_link(token)),
         operation: method.as_str(),
-        endpoint: &endpoint(&decoded(path), served.map(|at| ROUTES[at].pattern)),
+        endpoint: &endpoint(&decoded(path), route),
         remote_addr: &address_text(peer),
         params: &params(query),
         ..AuditedRequest::default()
@@ -257,33 +243,27 @@ fn decoded(text: &str) -> Cow<'_, str> {
     }
 }
 
-const TOKENS: &str = "/v1/acl/token/";
-const QUERIES: &str = "/v1/query/";
-
-/// What is recorded of a decoded path, which matches the route `pattern`.
-fn endpoint<'p>(path: &'p str, pattern: Option<&str>) -> Cow<'p, str> {
-    match pattern {
-        None => {
+/// What is recorded of a decoded path, which matches `route`.
+fn endpoint<'p>(path: &'p str, route: &Route) -> Cow<'p, str> {
+    match route.audit {
+        _ if !route.is_served() => {
             let start = match path.match_indices('/').nth(2) {
                 Some((at, _)) => format!("{}/{HIDDEN}", &path[..at]),
                 None => path.to_owned(),
             };
             without_uuids(&without_token(&start)).into()
         }
-        Some("/v1/agent/token/{kind}" | "/ui/{file}") => without_uuids(&without_token(path)).into(),
-        Some(pattern) if pattern.starts_with("/v1/acl/token/{id}") => {
-            pattern.replace("{id}", HIDDEN).into()
-        }
-        Some(_) => {
+        Audit::HideUuids => without_uuids(&without_token(path)).into(),
+        Audit::Token => route.pattern.replace("{id}", HIDDEN).into(),
+        Audit::Query | Audit::QueryByName => {
             // The whole ID of a prepared query permits its execution.
-            let id = path
-                .strip_prefix(QUERIES)
-                .and_then(|rest| rest.split('/').next());
+            let id = path.split('/').nth(3);
             match id.filter(|id| Uuid::parse(id).is_some()) {
                 Some(id) => path.replace(id, &abbreviated(id)).into(),
                 None => without_token(path),
             }
         }
+        _ => without_token(path),
     }
 }
 
@@ -313,7 +293,10 @@ fn params(query: &str) -> Vec<(Cow<'_, str>, Cow<'_, str>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::params::{OF_AGENTS, OF_EVENTS, OF_KEYS};
+    use crate::{
+        lookup,
+        request::params::{OF_AGENTS, OF_EVENTS, OF_KEYS},
+    };
 
     const ID: &str = "8f246b77-f3e1-ff88-5b48-8ec93abf3e05";
 
@@ -344,9 +327,11 @@ mod tests {
             ("/metrics", "/metrics"),
         ] {
             let target = target.replace("ID", ID);
-            let served = routes::place_of(&path::parse(&Method::GET, &target));
-            let (path, pattern) = (decoded(&target), served.map(|at| ROUTES[at].pattern));
-            assert_eq!(endpoint(&path, pattern), expected.replace("ID", ID));
+            let route = lookup::find_path(&Method::GET, &target).route;
+            assert_eq!(
+                endpoint(&decoded(&target), route),
+                expected.replace("ID", ID)
+            );
         }
     }
 

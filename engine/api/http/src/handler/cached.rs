@@ -11,7 +11,7 @@
 //!
 //! This applies to the endpoints that Consul caches; elsewhere `?cached` has no effect.
 
-use curia_gateway::{Gateway, RowStream, json_stream::JsonStream};
+use curia_gateway::{RowStream, json_stream::JsonStream};
 use curia_query::RecordQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
@@ -52,8 +52,8 @@ impl Cache {
 type Found = (Meta, JsonStream, ReadOptions, Cache);
 
 /// Runs a query on this server's state, or on the leader if that state is too old.
-pub(crate) async fn ask<G: Gateway>(
-    call: &mut Call<'_, G>,
+pub(crate) async fn ask(
+    call: &mut Call<'_>,
     asked: ReadOptions,
     question: RecordQuery,
 ) -> Result<Found, HttpError> {
@@ -84,8 +84,8 @@ pub(crate) async fn ask<G: Gateway>(
 }
 
 /// The local result, unless it is too old.
-async fn here<G: Gateway>(
-    call: &mut Call<'_, G>,
+async fn here(
+    call: &mut Call<'_>,
     asked: ReadOptions,
     question: RecordQuery,
     age_ms_max: u64,

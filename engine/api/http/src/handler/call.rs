@@ -1,8 +1,8 @@
 //! The request handling that all endpoints about records share.
 //!
 //! A [`Call`] is one request to such an endpoint. It acquires the permit, reads the body, runs a query with
-//! Consul's headers or commits a command. Each endpoint family (such as `/v1/session/…`) has a module that
-//! gets the rest of the path and interprets the request.
+//! Consul's headers or commits a command. A route's handler gets the
+//! call once the permission that its path determines has been checked.
 
 use std::{borrow::Cow, cell::Cell, ops::Deref, rc::Rc, time::Duration};
 
@@ -10,8 +10,12 @@ use bytes::Bytes;
 use curia_budget::{Budget, Charge, Kind};
 use curia_fsm::{records::RecordOp, sessions::SessionVerb};
 use curia_gateway::{
-    AnswerBody, Gateway, ServerRequests, Written, audit::Object, auth::sees_all,
-    json_stream::JsonStream, metrics::Timed,
+    AnswerBody, Gateway, ServerRequests, Written,
+    audit::Object,
+    auth::sees_all,
+    dynamic::{DynGateway, DynRows},
+    json_stream::JsonStream,
+    metrics::Timed,
 };
 use curia_query::{RecordQuery, catalog::EndpointsQuery, shared::Listing};
 use curia_runtime::{timer::sleep, unsent};
@@ -31,7 +35,6 @@ use crate::{
         complexity::Complexity,
         json_text, lenient_json,
         params::Params,
-        path::Family,
         reads,
         reads::ReadOptions,
         tenant,
@@ -44,10 +47,6 @@ use crate::{
     },
 };
 
-/// The function that answers a call to a rarely used family, given the rest of its path.
-pub(crate) type AnswerRare<G> =
-    for<'c> fn(Call<'c, G>, Family, &'c str) -> curia_link::LocalFuture<'c, Outcome<G>>;
-
 /// Longest body of a request about records, bytes.
 pub(crate) const RECORD_BODY_BYTES_MAX: usize = 512 * 1024;
 
@@ -55,8 +54,8 @@ pub(crate) const RECORD_BODY_BYTES_MAX: usize = 512 * 1024;
 const GONE_GRACE: Duration = Duration::from_secs(1);
 
 /// One request about records.
-pub(crate) struct Call<'c, G: Gateway> {
-    pub(crate) request: &'c Request<'c, G>,
+pub(crate) struct Call<'c> {
+    pub(crate) request: &'c Request<'c>,
     pub(crate) params: Params<'c>,
     pub(crate) body: &'c mut Upload,
     /// The permission that the endpoint requires.
@@ -64,31 +63,31 @@ pub(crate) struct Call<'c, G: Gateway> {
     /// The caller, once resolved.
     pub(crate) principal: Option<Principal>,
     /// Set by the ACL filter: something was removed, and the response must say so.
-    pub(crate) acl_filtered: &'c Cell<Option<bool>>,
+    pub(crate) acl_filtered: Cell<Option<bool>>,
 }
 
-impl<'c, G: Gateway> Deref for Call<'c, G> {
-    type Target = Request<'c, G>;
+impl<'c> Deref for Call<'c> {
+    type Target = Request<'c>;
 
     fn deref(&self) -> &Self::Target {
         self.request
     }
 }
 
-impl<G: Gateway> Call<'_, G> {
+impl<'c> Call<'c> {
+    /// The decoded text in the placeholder of the route; empty if it has none.
+    pub(crate) fn argument(&self) -> &'c str {
+        self.request.target.argument().unwrap_or_default()
+    }
+
     /// The response to a method that is not in `allowed`.
-    pub(crate) fn refuse_other_methods(&self, allowed: &[Method]) -> Option<Reply<G::Rows>> {
+    pub(crate) fn refuse_other_methods(&self, allowed: &[Method]) -> Option<Reply<DynRows>> {
         not_allowed(&self.parts.method, allowed)
     }
 
     /// The node of the agent that received the request, which may have forwarded it to this server.
     pub(crate) fn agent_node(&self) -> &str {
         self.connection.origin_node(&self.context.info.node_name)
-    }
-
-    /// The response to an unknown path in the family.
-    pub(crate) fn unknown(&self) -> Outcome<G> {
-        Err(HttpError::no_endpoint())
     }
 
     /// Reads a JSON body.
@@ -170,7 +169,7 @@ impl<G: Gateway> Call<'_, G> {
         if let Some(principal) = &self.principal {
             return Ok(principal.clone());
         }
-        let principal = self.context.principal(self.parts, &self.params).await?;
+        let principal = self.resolve_token(&self.params).await?;
         self.admitted.uncounted.take();
         self.principal = Some(principal.clone());
         Ok(principal)
@@ -248,7 +247,7 @@ impl<G: Gateway> Call<'_, G> {
     }
 
     /// Runs a query with the request's consistency mode and wait.
-    pub(crate) async fn read(&mut self, question: RecordQuery) -> Outcome<G> {
+    pub(crate) async fn read(&mut self, question: RecordQuery) -> Outcome {
         let asked = ReadOptions::parse(&self.params)?;
         let (meta, text) = self.ask_list(asked, question).await?;
         Ok(Reply::json(self.content(text).await?).meta(meta))
@@ -363,7 +362,7 @@ impl<G: Gateway> Call<'_, G> {
     pub(crate) async fn content(
         &self,
         mut text: JsonStream,
-    ) -> Result<Content<G::Rows>, HttpError> {
+    ) -> Result<Content<DynRows>, HttpError> {
         let listing = self.listing(&mut text).await?;
         let style = self.context.style(self.params.pretty);
         if let Some(shared) = listing.and_then(|it| it.shared_text())
@@ -378,11 +377,7 @@ impl<G: Gateway> Call<'_, G> {
     }
 
     /// The response with a result, unless the caller has its version.
-    pub(crate) async fn versioned(
-        &self,
-        text: JsonStream,
-        version: Option<Versioned>,
-    ) -> Outcome<G> {
+    pub(crate) async fn versioned(&self, text: JsonStream, version: Option<Versioned>) -> Outcome {
         let reply = match version.as_ref().and_then(Versioned::not_modified) {
             Some(reply) => reply,
             None => Reply::json(self.content(text).await?),
@@ -438,11 +433,11 @@ impl<G: Gateway> Call<'_, G> {
     }
 
     /// What a streamed response depends on.
-    pub(crate) fn lifeline(&self) -> Lifeline<G> {
+    pub(crate) fn lifeline(&self) -> Lifeline<DynGateway> {
         Lifeline {
             connection: Rc::clone(self.connection),
             stopping: Rc::clone(&self.context.stopping),
-            rights: self.context.rights(self.parts, &self.params),
+            rights: self.rights(&self.params),
             node: self.context.info.node_name.clone(),
         }
     }

@@ -3,36 +3,53 @@
 use std::{
     cell::{Cell, OnceCell, RefCell},
     collections::BTreeMap,
+    ops::Deref,
     rc::Rc,
 };
 
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_gateway::{
-    AnswerBody, Gateway, ServerInfo, audit::Auditor, auth::EndpointsFilter, metrics::Meter,
+    AnswerBody, Gateway, ServerInfo, audit::Auditor, auth::EndpointsFilter, dynamic::DynGateway,
+    metrics::Meter,
 };
 use curia_link::{
     lists::{Lists, SentLists},
     wan::Wan,
 };
 use http::{Method, StatusCode, request::Parts};
-use wire::{QueryBody, ReadMode};
+use wire::QueryBody;
 
-use super::{call::AnswerRare, forward::Destination, native::NativeService};
+use super::{forward::Destination, native::NativeService, route::Leader};
 use crate::{
-    auth,
-    auth::{AclResolver, Permission, Principal, Purpose, Rights},
+    auth::{AclResolver, Purpose},
     connection::{admission::Load, timeouts::Connections},
     error::HttpError,
     request::{
         params::{Freshness, Params},
-        path::{self, Endpoint, Family, Route},
         reads,
     },
     response::{gzip::Gzip, json::Style, send::Sender, streams::Stopping},
 };
 
-pub(crate) struct Context<G: Gateway> {
+/// The [`Shared`] state with a gateway: of its own type on the hot paths, and otherwise behind `dyn`.
+pub(crate) struct Context<G: Gateway = DynGateway> {
     pub(crate) gateway: G,
+    pub(super) shared: Rc<Shared>,
+    /// Serves the connections that upgrade to the native protocol.
+    pub(crate) native: OnceCell<NativeService<G>>,
+    erased: OnceCell<Box<Context>>,
+}
+
+impl<G: Gateway> Deref for Context<G> {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+/// The state that does not depend on the gateway's type.
+pub(crate) struct Shared {
     pub(crate) info: ServerInfo,
     /// These may change while the server runs.
     pub(crate) limits: Cell<HttpLimits>,
@@ -59,42 +76,40 @@ pub(crate) struct Context<G: Gateway> {
     pub(crate) upstream: OnceCell<Destination>,
     /// On a server: the other datacenters.
     pub(crate) wan: OnceCell<Rc<Wan>>,
-    /// Serves the connections that upgrade to the native protocol.
-    pub(crate) native: OnceCell<NativeService<G>>,
-    pub(crate) answer_rare: AnswerRare<G>,
 }
 
 /// In a request's extensions: a client agent answers a DNS query with it.
 #[derive(Clone, Copy)]
 pub(crate) struct ForDns;
 
-/// Whether a request writes to the cluster, or reads in a mode that fails without a leader.
-pub(super) fn needs_leader(parts: &Parts, params: &Params<'_>) -> bool {
-    let is_stale = params
-        .freshness()
-        .is_ok_and(|it| it.mode == ReadMode::Stale);
-    match path::parse_target(&parts.method, &parts.uri) {
-        route if route.is_local() => false,
-        Route::Family(Family::Event, _) => false,
-        Route::Family(Family::Session, rest) if rest == "ended" => false,
-        _ if parts.method != Method::GET => true,
-        // These show what this server knows, and are needed most in an outage.
-        Route::Fixed(Endpoint::ClusterEvents | Endpoint::RaftActivity)
-        | Route::Family(
-            Family::Agent | Family::Servers | Family::Clients | Family::Status | Family::Top,
-            _,
-        ) => false,
-        Route::Family(Family::Catalog | Family::Health | Family::Query, _) if params.cached => {
-            false
-        }
-        _ => !is_stale,
+impl Shared {
+    #[inline]
+    pub(crate) fn limits(&self) -> HttpLimits {
+        self.limits.get()
     }
 }
 
 impl<G: Gateway> Context<G> {
-    fn purpose(&self, parts: &Parts, params: &Params<'_>) -> Purpose {
+    pub(crate) fn new(gateway: G, shared: Rc<Shared>) -> Self {
+        Self {
+            gateway,
+            shared,
+            native: OnceCell::new(),
+            erased: OnceCell::new(),
+        }
+    }
+
+    /// The same context with the gateway behind `dyn`.
+    pub(crate) fn erased(&self) -> &Context {
+        self.erased.get_or_init(|| {
+            let gateway = DynGateway::new(self.gateway.clone());
+            Box::new(Context::new(gateway, Rc::clone(&self.shared)))
+        })
+    }
+
+    pub(super) fn purpose(&self, leader: Leader, parts: &Parts, params: &Params<'_>) -> Purpose {
         let is_read = parts.method.is_safe();
-        if needs_leader(parts, params) {
+        if leader.is_needed(&parts.method, params) {
             if is_read && params.is_consistent() {
                 Purpose::ConsistentRead
             } else {
@@ -128,18 +143,6 @@ impl<G: Gateway> Context<G> {
         })
     }
 
-    /// Resolves the token of an HTTP request.
-    pub(crate) fn principal<'a>(
-        &'a self,
-        parts: &'a Parts,
-        params: &'a Params<'_>,
-    ) -> impl Future<Output = Result<Principal, HttpError>> {
-        let presented = |_| auth::presented_token(&parts.headers, params.get("token"));
-        self.principal_of(self.acl_resolver.enabled().and_then(presented), || {
-            self.purpose(parts, params)
-        })
-    }
-
     /// Tells a client agent's resolver what the response to a forwarded request shows about a token.
     pub(crate) async fn note_revocation(&self, parts: &Parts, status: StatusCode) {
         let (Some(resolver), Some(_)) = (self.acl_resolver.enabled(), self.upstream.get()) else {
@@ -162,37 +165,6 @@ impl<G: Gateway> Context<G> {
         {
             resolver.note_logout(&self.token(parts, &params));
         }
-    }
-
-    /// The caller's permissions, for a response that must check them again while it streams.
-    pub(crate) fn rights(&self, parts: &Parts, params: &Params<'_>) -> Rights<G> {
-        let presented_token = auth::presented_token(&parts.headers, params.get("token"));
-        Rights::new(
-            &self.acl_resolver,
-            &self.gateway,
-            presented_token,
-            self.purpose(parts, params),
-        )
-    }
-
-    /// Authorizes a request to an endpoint with a fixed path.
-    pub(crate) async fn check(
-        &self,
-        endpoint: Endpoint,
-        parts: &Parts,
-        params: &Params<'_>,
-    ) -> Result<(), HttpError> {
-        let node = &self.info.node_name;
-        let need = auth::need_of_fixed(endpoint, node);
-        if !self.acl_resolver.is_enabled() || need == Permission::Nothing {
-            return Ok(());
-        }
-        let principal = self.principal(parts, params).await?;
-        Ok(auth::check_path(&self.gateway, &principal, &need, node).await?)
-    }
-
-    pub(crate) fn limits(&self) -> HttpLimits {
-        self.limits.get()
     }
 
     /// Indented when asked for, and always with `-dev`.

@@ -20,11 +20,13 @@ use super::{
     forward::{Destination, relay},
     refused_tokens::{NO_SUCH_SECRET, reads_own_token},
     request::Request,
+    route::Replicated,
 };
 use crate::{
     auth,
     error::HttpError,
-    request::{body::Upload, params::Params, path::Family},
+    request::{body::Upload, params::Params},
+    response::reply::Reply,
 };
 
 /// Answers a request with the response of `datacenter`. Boxed, so that it does not enlarge its callers' futures.
@@ -35,6 +37,20 @@ pub(crate) fn forward<'a, G: Gateway>(
     body: &'a mut Upload,
     datacenter: &'a str,
 ) -> LocalFuture<'a, Outcome<G>> {
+    Box::pin(async move {
+        let request = request.erased();
+        let reply = forward_erased(&request, body, datacenter).await;
+        reply.map(Reply::restored)
+    })
+}
+
+/// As [`forward`], and compiled once.
+#[cold]
+pub(crate) fn forward_erased<'a>(
+    request: &'a Request<'_>,
+    body: &'a mut Upload,
+    datacenter: &'a str,
+) -> LocalFuture<'a, Outcome> {
     Box::pin(async move {
         let (context, parts) = (request.context, request.parts);
         let Some(wan) = context.wan.get() else {
@@ -84,11 +100,11 @@ pub(super) fn target(path: &str, query: Option<&str>) -> String {
     }
 }
 
-impl<G: Gateway> Call<'_, G> {
+impl Call<'_> {
     /// [`forward`] for a request whose `body` has been read.
-    pub(crate) async fn forward(self, body: Bytes, datacenter: &str) -> Outcome<G> {
+    pub(crate) async fn forward(&mut self, body: Bytes, datacenter: &str) -> Outcome {
         self.body.unread(body);
-        forward(self.request, self.body, datacenter).await
+        forward_erased(self.request, self.body, datacenter).await
     }
 }
 
@@ -115,21 +131,20 @@ impl<G: Gateway> Context<G> {
 
 /// Returns the primary datacenter if the request writes an object that is replicated from there.
 /// Refuses a revocation that would not take effect in both datacenters.
-pub(crate) async fn route_write<'c, G: Gateway>(
-    call: &mut Call<'c, G>,
-    family: Family,
-    rest: &str,
+pub(crate) async fn route_write<'c>(
+    call: &mut Call<'c>,
+    replicated: Replicated,
 ) -> Result<Option<&'c str>, HttpError> {
-    let (context, (name, id)) = (call.context, rest.split_once('/').unwrap_or((rest, "")));
-    let kind = match (family, name) {
-        _ if !matches!(call.parts.method, Method::PUT | Method::DELETE) => return Ok(None),
-        (Family::Config, _) => Kind::ConfigEntry,
-        _ if !context.acl_resolver.is_enabled() => return Ok(None),
-        (Family::Acl, "policy") => Kind::Policy,
-        (Family::Acl, "role") => Kind::Role,
-        (Family::Acl, "token") => Kind::Token,
-        _ => return Ok(None),
+    let (context, id) = (call.context, call.argument());
+    let kind = match replicated {
+        Replicated::Object(kind) => kind,
+        Replicated::TokenClone => Kind::Token,
     };
+    if call.parts.method.is_safe()
+        || kind != Kind::ConfigEntry && !context.acl_resolver.is_enabled()
+    {
+        return Ok(None);
+    }
     let Some(wan) = context.wan.get() else {
         return Ok(None);
     };
@@ -137,7 +152,8 @@ pub(crate) async fn route_write<'c, G: Gateway>(
     let (own, primary) = (&context.info.datacenter, &wan.state.own.primary);
     let is_delete = kind != Kind::ConfigEntry && call.parts.method == Method::DELETE;
     // An update can take permissions away too.
-    let is_update = kind != Kind::ConfigEntry && !id.is_empty() && !id.ends_with("/clone");
+    let is_clone = replicated == Replicated::TokenClone || id.ends_with("/clone");
+    let is_update = kind != Kind::ConfigEntry && !id.is_empty() && !is_clone;
     let waits = |cause: &str| {
         format!(
             "datacenter {own} waits for a confirmation of replication, because {cause}, so revocations in \
@@ -148,7 +164,7 @@ pub(crate) async fn route_write<'c, G: Gateway>(
         let why = format!("The {} is unchanged: {why}", kind.name());
         HttpError::new(StatusCode::CONFLICT, why)
     };
-    let is_local = async |call: &mut Call<'_, G>| match kind {
+    let is_local = async |call: &mut Call<'_>| match kind {
         Kind::Token => writes_local_token(call, id).await,
         Kind::Policy | Kind::Role | Kind::ConfigEntry => Ok(false),
     };
@@ -186,10 +202,7 @@ pub(crate) async fn route_write<'c, G: Gateway>(
 }
 
 /// Whether a write to `/v1/acl/token/<id>` concerns a local token.
-async fn writes_local_token<G: Gateway>(
-    call: &mut Call<'_, G>,
-    id: &str,
-) -> Result<bool, HttpError> {
+async fn writes_local_token(call: &mut Call<'_>, id: &str) -> Result<bool, HttpError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Scope {

@@ -8,7 +8,7 @@
 
 use std::time::{Duration, Instant};
 
-use curia_gateway::{AGE_UNKNOWN_MS, Gateway};
+use curia_gateway::{AGE_UNKNOWN_MS, ClusterView};
 use curia_link::{
     BUFFERED_BYTES_MAX, LinkBody, LinkError, LinkRequest, Links,
     lists::{Fallback, Interface, Lists, Permissions, key, token},
@@ -31,8 +31,8 @@ use crate::{
 const SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `None` if the token is not known to be valid.
-async fn permissions_before_read<G: Gateway>(
-    context: &Context<G>,
+async fn permissions_before_read(
+    context: &Context,
     links: &dyn Links,
     token: &str,
 ) -> Option<Permissions> {
@@ -46,7 +46,7 @@ async fn permissions_before_read<G: Gateway>(
     resolver.extendable(token).map(Permissions::Resolved)
 }
 
-fn are_current<G: Gateway>(permissions: &Permissions, context: &Context<G>, token: &str) -> bool {
+fn are_current(permissions: &Permissions, context: &Context, token: &str) -> bool {
     match (permissions, context.acl_resolver.enabled()) {
         (Permissions::Resolved(principal), Some(resolver)) => {
             principal.is_current() && resolver.extendable(token).is_some()
@@ -67,8 +67,8 @@ pub(super) struct CachedRead<'r> {
 }
 
 /// Answers a `?cached` read. `forward` sends it, and waits for a server as long as its argument says.
-pub(super) async fn read<G: Gateway>(
-    context: &Context<G>,
+pub(super) async fn read(
+    context: &Context,
     CachedRead {
         links,
         connection,

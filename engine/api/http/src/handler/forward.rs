@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use curia_config::http_limits::HttpLimits;
-use curia_gateway::{Gateway, RowStream, ServerInfo};
+use curia_gateway::{ClusterView, ServerInfo, dynamic::DynRows};
 use curia_link::{
     Answer, Broken, KvOp, KvRequest, LinkBody, LinkError, LinkRequest, Links, X_CONSUL_TOKEN,
     X_CURIA_APPLICATION,
@@ -33,6 +33,7 @@ use super::{
     fallbacks::{self, CachedRead},
     outgoing_token::{LentToken, OutgoingToken, must_stay_local},
     request::{Outcome, Request},
+    route::{Audit, Family, Route, ServedBy},
     shared_queries::{SharedQueries, relay_with},
 };
 use crate::{
@@ -45,7 +46,6 @@ use crate::{
     request::{
         body::{BodyLimit, Upload},
         params::Params,
-        path::{self, Family, Route},
     },
     response::{
         error_codes,
@@ -108,11 +108,7 @@ impl Destination {
 
     /// Whether a request for `/v1/agent/members` is forwarded. A client agent answers it itself if it has no server,
     /// and for the recovery token while the servers have not admitted it.
-    pub(crate) async fn lists_members<G: Gateway>(
-        &self,
-        context: &Context<G>,
-        parts: &Parts,
-    ) -> bool {
+    pub(crate) async fn lists_members(&self, context: &Context, parts: &Parts) -> bool {
         let params = Params::parse(parts.uri.query()).unwrap_or_default();
         let token = auth::presented_token(&parts.headers, params.get("token"));
         let is_recovery = token.is_some_and(|token| must_stay_local(&context.info, token));
@@ -121,26 +117,23 @@ impl Destination {
     }
 }
 
-pub(crate) fn is_members(route: &Route<'_>) -> bool {
-    matches!(route, Route::Family(Family::Agent, rest) if rest == "members")
-}
-
 /// Answers a request with the response of a server of `destination`. `parts` is the head that is sent.
 /// `op` is what a single-key request asks for.
-pub(crate) async fn relay<G: Gateway>(
-    request: &Request<'_, G>,
+pub(crate) async fn relay(
+    request: &Request<'_>,
     parts: &Parts,
     body: &mut Upload,
     destination: &Destination,
     op: Option<KvOp>,
-) -> Outcome<G> {
-    let context = request.context;
+) -> Outcome {
+    let (context, route) = (request.context, request.target.route);
     let relay = Relay {
         info: &context.info,
         destination,
         connection: request.connection,
+        route,
     };
-    if let Some(audited) = request.audited().filter(|_| audit::is_logout(parts)) {
+    if let Some(audited) = request.audited().filter(|_| route.audit == Audit::Logout) {
         Box::pin(audited.identify()).await;
     }
     let replaced = match context.refused_token(parts) {
@@ -164,12 +157,18 @@ pub(crate) async fn relay<G: Gateway>(
     }
     context.note_revocation(parts, response.status()).await;
     if let (Some(audited), StatusCode::OK) = (request.audited(), response.status()) {
-        Box::pin(audit::name_written(audited, parts, response.body_mut())).await?;
+        Box::pin(audit::name_written(
+            audited,
+            route,
+            &parts.method,
+            response.body_mut(),
+        ))
+        .await?;
     }
     Ok(reply(response))
 }
 
-fn reply<R: RowStream>(response: Response<LinkBody>) -> Reply<R> {
+fn reply(response: Response<LinkBody>) -> Reply<DynRows> {
     let (mut head, body) = response.into_parts();
     head.headers.remove(header::CONTENT_LENGTH);
     head.headers.remove(X_CURIA_LIST);
@@ -205,6 +204,7 @@ struct Relay<'r> {
     info: &'r ServerInfo,
     destination: &'r Destination,
     connection: &'r Connection,
+    route: &'r Route,
 }
 
 /// What a forwarded request needs of this agent before it is sent.
@@ -221,12 +221,12 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(route: &Route<'_>, is_read: bool, params: &Params<'_>, limits: &HttpLimits) -> Self {
-        match (route, is_read) {
-            (Route::Family(Family::Snapshot, _), false) => Self::ArchiveRestore,
-            (Route::Family(Family::Snapshot, _), true) => Self::ArchiveSave,
-            (Route::Kv(_), false) => Self::Write(BodyLimit::of_value(limits)),
-            (Route::Txn, false) => Self::Write(BodyLimit::of_txn(limits)),
+    fn of(family: Family, is_read: bool, params: &Params<'_>, limits: &HttpLimits) -> Self {
+        match (family, is_read) {
+            (Family::Snapshot, false) => Self::ArchiveRestore,
+            (Family::Snapshot, true) => Self::ArchiveSave,
+            (Family::Key, false) => Self::Write(BodyLimit::of_value(limits)),
+            (Family::Txn, false) => Self::Write(BodyLimit::of_txn(limits)),
             (_, false) => Self::Write(BodyLimit::fixed(RECORD_BODY_BYTES_MAX)),
             (_, true) if params.watch => Self::Watch,
             // The server refuses a malformed wait.
@@ -240,20 +240,24 @@ impl Kind {
 
 impl Relay<'_> {
     /// Prepares the request as its [`Kind`] needs, and sends it.
-    async fn run<G: Gateway>(
+    async fn run(
         &self,
-        received: &Request<'_, G>,
+        received: &Request<'_>,
         parts: &Parts,
         body: &mut Upload,
         op: Option<KvOp>,
     ) -> Result<Answer, HttpError> {
         let context = received.context;
         let params = Params::parse(parts.uri.query())?.within(&context.limits());
-        let route = path::parse_target(&parts.method, &parts.uri);
-        let mut request = self.request(parts, &params, &route);
+        let mut request = self.request(parts, &params);
         check_head_length(&request)?;
 
-        let kind = Kind::of(&route, request.is_read, &params, &context.limits());
+        let kind = Kind::of(
+            self.route.family,
+            request.is_read,
+            &params,
+            &context.limits(),
+        );
         match kind {
             Kind::ArchiveRestore => {
                 received.acquire_for(Demand::Archive)?;
@@ -288,7 +292,7 @@ impl Relay<'_> {
             let command = op.and_then(|op| kv_request(op, parts, &params, &request));
             let links = &*self.destination.links;
             let is_own_write = lists.is_some() && !request.is_read;
-            let begun = (is_own_write && self.is_timed(&route, &params)).then(Instant::now);
+            let begun = (is_own_write && self.is_timed(&params)).then(Instant::now);
             // Dropping the request tells the server, which may still hold the write.
             let abandoned = async {
                 if request.is_read {
@@ -312,7 +316,7 @@ impl Relay<'_> {
                 Answer::Response(response.map(|body| lent.guard(body)))
             }
             (Some(lent), _) if lent.is_withdrawn() => {
-                request = self.request(parts, &params, &route);
+                request = self.request(parts, &params);
                 request.wait_until = Some(Instant::now());
                 Answer::Response(Box::pin(self.destination.relay(&request, hold)).await?)
             }
@@ -329,10 +333,10 @@ impl Relay<'_> {
     }
 
     /// Whether the status judges the duration of a write. Others, such as a login, may be slow in a healthy cluster.
-    fn is_timed(&self, route: &Route<'_>, params: &Params<'_>) -> bool {
+    fn is_timed(&self, params: &Params<'_>) -> bool {
         matches!(
-            route,
-            Route::Kv(_) | Route::Txn | Route::Family(Family::Session, _)
+            self.route.family,
+            Family::Key | Family::Txn | Family::Session
         ) && self.is_own_datacenter(params)
     }
 
@@ -369,9 +373,9 @@ impl Relay<'_> {
     }
 
     /// Runs a `?cached` read of a client agent, which has the last result to fall back on.
-    async fn read_cached<G: Gateway>(
+    async fn read_cached(
         &self,
-        context: &Context<G>,
+        context: &Context,
         request: &LinkRequest,
         params: &Params<'_>,
     ) -> Result<Response<LinkBody>, HttpError> {
@@ -390,7 +394,7 @@ impl Relay<'_> {
     }
 
     /// The request that is sent, without its body.
-    fn request(&self, parts: &Parts, params: &Params<'_>, route: &Route<'_>) -> LinkRequest {
+    fn request(&self, parts: &Parts, params: &Params<'_>) -> LinkRequest {
         let node = self.connection.origin_node(&self.info.node_name);
         let mut request =
             LinkRequest::new(parts.method.clone(), self.target(parts, params)).with_node(node);
@@ -399,14 +403,15 @@ impl Relay<'_> {
             request.headers.insert(X_CURIA_APPLICATION, application);
         }
         // `?near=_ip` of a prepared query means the address of the application.
-        if matches!(route, Route::Family(Family::Query, _))
+        if self.route.family == Family::Query
             && let Some(ip) = self.connection.client_ip().as_ref().map(IpAddr::to_string)
             && let Ok(ip) = HeaderValue::try_from(ip)
         {
             request.headers.entry(X_FORWARDED_FOR).or_insert(ip);
         }
         let brought = auth::presented_token(&parts.headers, params.get("token"));
-        match OutgoingToken::choose(self.info, brought, is_members(route)) {
+        let is_members = self.route.served_by == ServedBy::ServerOrAgent;
+        match OutgoingToken::choose(self.info, brought, is_members) {
             Some(token) => request.with_token(token.expose()),
             None => request,
         }

@@ -1,4 +1,4 @@
-//! What endpoints share: the executor context, admission, the request, calls about records, rate limits and cached reads.
+//! What endpoints share: routes, the executor context, admission, the request, calls about records, rate limits and cached reads.
 
 mod account;
 pub(crate) mod admit;
@@ -15,6 +15,7 @@ pub(crate) mod owner;
 pub(crate) mod rate_limit;
 mod refused_tokens;
 pub(crate) mod request;
+pub(crate) mod route;
 pub(crate) mod shared_queries;
 pub(crate) mod sweep;
 pub(crate) mod verifier;

@@ -9,10 +9,7 @@ use curia_registry::owner_key::{DATA_DIR_HEADER, PROOF_HEADER};
 use http::{HeaderName, HeaderValue, request::Parts};
 use wire::FailureKind;
 
-use super::{
-    context::{Context, needs_leader},
-    request::Request,
-};
+use super::{context::Context, request::Request};
 use crate::{auth, error::HttpError, request::params::Params, response::reply::Reply};
 
 const REMEDY: &str = ", so the token cannot be confirmed; restore the quorum, or run the `curia` command on a server, \
@@ -36,7 +33,7 @@ pub(crate) fn refusal<G: Gateway>(
     request: &Request<'_, G>,
     mut error: HttpError,
 ) -> Reply<G::Rows> {
-    if error.cause != Some(FailureKind::NoLeader) || !would_help(request.context, request.parts) {
+    if error.cause != Some(FailureKind::NoLeader) || !would_help(request) {
         return Reply::refusal(error);
     }
     error.text.to_mut().push_str(REMEDY);
@@ -51,14 +48,19 @@ pub(crate) fn refusal<G: Gateway>(
     }
 }
 
-fn would_help<G: Gateway>(context: &Context<G>, parts: &Parts) -> bool {
+fn would_help<G: Gateway>(request: &Request<'_, G>) -> bool {
+    let (context, parts) = (request.context, request.parts);
     let Ok(params) = Params::parse(parts.uri.query()) else {
         return false;
     };
     let token = auth::presented_token(&parts.headers, params.get("token"));
     context.info.owner_key.is_some()
         && parts.method.is_safe()
-        && !needs_leader(parts, &params)
+        && !request
+            .target
+            .route
+            .leader
+            .is_needed(&parts.method, &params)
         && params.get("max_stale").is_none()
         && token.is_some_and(|token| context.acl_resolver.last_seen(token).is_some())
         && !context.is_from_owner(parts, &params)

@@ -11,11 +11,8 @@ use curia_runtime::{
 };
 use http::{Method, StatusCode};
 
-use super::context::Context;
-use crate::{
-    error::HttpError,
-    request::path::{Family, Route},
-};
+use super::{context::Context, route::Route};
+use crate::error::HttpError;
 
 const ELSEWHERE: &str = "rate limit exceeded, try again later or against a different server";
 const LATER: &str =
@@ -28,19 +25,10 @@ thread_local! {
     static WARNINGS: LogThrottle = LogThrottle::new(WARNING_INTERVAL);
 }
 
-/// The rate limit that applies to a request. As in Consul, agent, status and operator endpoints have none. A
-/// transaction is counted after it is parsed.
-pub(crate) fn rated(method: &Method, route: &Route<'_>) -> Option<Rated> {
-    match route {
-        Route::Family(Family::Agent | Family::Autopilot | Family::Usage, _) => return None,
-        Route::Family(Family::Clients | Family::Servers | Family::Status | Family::Top, _) => {
-            return None;
-        }
-        Route::Family(Family::Event, rest) if rest == "list" => return None,
-        Route::Kv(_) | Route::Family(..) => {}
-        _ => return None,
-    }
+/// The rate limit that applies to a request on its admission.
+pub(crate) fn rated(method: &Method, route: &Route) -> Option<Rated> {
     match *method {
+        _ if !route.is_rated => None,
         Method::GET => Some(Rated::Read),
         Method::PUT | Method::POST | Method::DELETE => Some(Rated::Write),
         _ => None,
@@ -95,7 +83,7 @@ pub(crate) fn take<G: Gateway>(context: &Context<G>, rated: Rated) -> Result<(),
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::path;
+    use crate::lookup;
 
     #[test]
     fn requests_are_counted_as_consul_counts_them() {
@@ -113,8 +101,8 @@ mod tests {
             (Method::OPTIONS, "/v1/kv/a", None),
             (Method::POST, "/v1/kv/a", Some(Rated::Write)),
         ] {
-            let route = path::parse(&method, path);
-            assert_eq!(super::rated(&method, &route), rated, "{method} {path}");
+            let route = lookup::find_path(&method, path).route;
+            assert_eq!(super::rated(&method, route), rated, "{method} {path}");
         }
     }
 }

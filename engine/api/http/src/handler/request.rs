@@ -4,14 +4,15 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use curia_gateway::{
-    ClusterRequests, Gateway,
+    ClusterRequests, Gateway, RowStream,
     audit::{Audited, Effect},
+    dynamic::{DynGateway, DynRows},
 };
 use http::{HeaderValue, StatusCode, request::Parts};
 
-use super::{admit::Admitted, audit, context::Context};
+use super::{admit::Admitted, audit, context::Context, route::Target};
 use crate::{
-    auth::{Principal, Purpose, presented_token},
+    auth::{Principal, Purpose, Rights, presented_token},
     connection::{
         admission::Demand,
         socket::{Connection, Phase},
@@ -22,21 +23,56 @@ use crate::{
         browser::{self, Provenance},
         params::Params,
     },
-    response::reply::{Finished, Reply},
+    response::reply::{Content, Reply},
 };
 
 /// The result of a handler.
-pub(crate) type Outcome<G> = Result<Reply<<G as ClusterRequests>::Rows>, HttpError>;
+pub(crate) type Outcome<G = DynGateway> = Result<Reply<<G as ClusterRequests>::Rows>, HttpError>;
 
 /// A request that is being handled. Its endpoint acquires a permit before it reads the body or asks the cluster.
-pub(crate) struct Request<'r, G: Gateway> {
+pub(crate) struct Request<'r, G: Gateway = DynGateway> {
     pub(crate) context: &'r Context<G>,
     pub(crate) connection: &'r Rc<Connection>,
     pub(crate) parts: &'r Parts,
-    pub(crate) admitted: Admitted<G>,
+    pub(crate) target: &'r Target<'r>,
+    pub(crate) admitted: &'r Admitted,
 }
 
-impl<G: Gateway> Request<'_, G> {
+impl<'r, G: Gateway> Request<'r, G> {
+    /// The same request with the gateway behind `dyn`.
+    pub(crate) fn erased(&self) -> Request<'r> {
+        Request {
+            context: self.context.erased(),
+            connection: self.connection,
+            parts: self.parts,
+            target: self.target,
+            admitted: self.admitted,
+        }
+    }
+
+    /// Resolves the request's token.
+    pub(crate) fn resolve_token<'a>(
+        &'a self,
+        params: &'a Params<'_>,
+    ) -> impl Future<Output = Result<Principal, HttpError>> {
+        let presented = |_| presented_token(&self.parts.headers, params.get("token"));
+        let token = self.context.acl_resolver.enabled().and_then(presented);
+        self.context.principal_of(token, || self.purpose(params))
+    }
+
+    /// The caller's permissions, for a response that must check them again while it streams.
+    pub(crate) fn rights(&self, params: &Params<'_>) -> Rights<G> {
+        let token = presented_token(&self.parts.headers, params.get("token"));
+        let Context {
+            gateway, shared, ..
+        } = self.context;
+        Rights::new(&shared.acl_resolver, gateway, token, self.purpose(params))
+    }
+
+    fn purpose(&self, params: &Params<'_>) -> Purpose {
+        (self.context).purpose(self.target.route.leader, self.parts, params)
+    }
+
     /// The request's entry in the audit log, if it is audited.
     pub(crate) fn audited(&self) -> Option<&Audited> {
         self.admitted.audited.as_ref()
@@ -73,7 +109,7 @@ impl<G: Gateway> Request<'_, G> {
 
     /// The caller of a request that holds its permit already.
     pub(crate) async fn caller(&self, params: &Params<'_>) -> Result<Principal, HttpError> {
-        let principal = self.context.principal(self.parts, params).await?;
+        let principal = self.resolve_token(params).await?;
         self.admitted.uncounted.take();
         let mut permit = self.admitted.permit.take();
         permit
@@ -152,8 +188,9 @@ impl<G: Gateway> Request<'_, G> {
             && self.parts.uri.path().starts_with("/v1/kv/")
     }
 
-    /// As [`Admitted::finish`]. It gives the response to a write its index, which the audit log of a client agent needs.
-    pub(crate) fn finish(mut self, reply: &mut Reply<G::Rows>) -> Finished {
+    /// Notes the effect that `reply` shows. It gives the response to a write its index, which the audit log of a client
+    /// agent needs.
+    pub(crate) fn note_reply(&self, reply: &mut Reply<G::Rows>) {
         let status = reply.status;
         if let (index @ 1.., StatusCode::OK) = (self.admitted.applied_index.get(), status) {
             reply.common.index.get_or_insert(index);
@@ -169,7 +206,26 @@ impl<G: Gateway> Request<'_, G> {
         if let Some(mut uncounted) = self.admitted.uncounted.take() {
             uncounted.is_write &= audit::effect_in(reply) != Effect::Read;
         }
-        self.admitted.amend(self.parts, self.connection, status);
-        self.admitted.finish(status)
+    }
+}
+
+impl Reply<DynRows> {
+    /// The response to an [erased](Request::erased) request, as one to the original.
+    pub(crate) fn restored<R: RowStream>(self) -> Reply<R> {
+        Reply {
+            status: self.status,
+            common: self.common,
+            headers: self.headers,
+            content: match self.content {
+                Content::Empty => Content::Empty,
+                Content::Whole(bytes) => Content::Whole(bytes),
+                Content::Shared(text) => Content::Shared(text),
+                Content::Deferred(text) => Content::Deferred(text),
+                Content::Text(body) => Content::Text(body),
+                Content::Events(body) => Content::Events(body),
+                Content::Forwarded(body) => Content::Forwarded(body),
+                Content::Rows(_) => unreachable!("only the handler of keys streams rows"),
+            },
+        }
     }
 }

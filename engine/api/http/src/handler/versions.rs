@@ -3,7 +3,7 @@
 //! The agent sends the digest of its last result in [`X_CURIA_VERSION`]. The request is authorized, read and filtered
 //! like any other. The response has the [`Version`] of what remains, and is a 304 if the digest is the same.
 
-use curia_gateway::{Gateway, RowStream};
+use curia_gateway::RowStream;
 use curia_link::X_CURIA_VERSION;
 use curia_query::shared::{Listing, Version};
 use http::{HeaderValue, StatusCode};
@@ -21,7 +21,7 @@ pub(crate) struct Versioned {
 }
 
 impl Versioned {
-    pub(crate) fn of<G: Gateway>(call: &Call<'_, G>, listing: &Listing) -> Option<Self> {
+    pub(crate) fn of(call: &Call<'_>, listing: &Listing) -> Option<Self> {
         call.connection.origin()?;
         Self::compare(call.parts.headers.get(X_CURIA_VERSION)?, &listing.version())
     }

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use curia_config::http_rules::HttpRules;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 
-use super::path::{self, Route};
+use super::path;
 use crate::error::HttpError;
 
 /// Domains in which nobody can register a name. `internal` has the names of the host in Docker, Podman, Lima and minikube,
@@ -250,8 +250,8 @@ fn allows_origin(rules: &HttpRules, origin: Option<&HeaderValue>) -> bool {
 /// A browser asks before it sends a `PUT` to another origin, but sends the `POST` of a form at once.
 #[cold]
 fn posts_to_key(parts: &Parts) -> bool {
-    parts.method == Method::POST
-        && matches!(path::parse_target(&parts.method, &parts.uri), Route::Kv(_))
+    let decoded = || path::parse(parts.uri.path(), |_| path::allows_unprintable(&parts.uri));
+    parts.method == Method::POST && decoded().is_ok_and(|path| path.starts_with(path::KEYS))
 }
 
 /// Whether a browser that asks would be allowed a `PUT`.

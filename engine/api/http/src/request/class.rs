@@ -3,8 +3,6 @@
 use curia_runtime::{pacing::Work, shares::Rank};
 use http::Method;
 
-use super::path::{Family, Route};
-
 /// How a request is treated under pressure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Class {
@@ -29,7 +27,8 @@ impl Class {
         }
     }
 
-    pub(crate) fn of(method: &Method, route: &Route<'_>, query: Option<&str>) -> Self {
+    /// That of a request whose route has the kind of work `of_route`.
+    pub(crate) fn of(method: &Method, of_route: Work, query: Option<&str>) -> Self {
         let is_read = method == Method::GET;
         let (mut blocks, mut lists) = (false, false);
         let mut is_consistent = false;
@@ -48,24 +47,17 @@ impl Class {
                 }
             }
         }
-        let work = match route {
-            Route::Kv(_) if blocks && !lists => Work::KeyWatch,
+        let work = match of_route {
+            Work::KeyRequest if blocks && !lists => Work::KeyWatch,
             _ if blocks => Work::BlockingQuery,
-            Route::Kv(_) if lists => Work::Read,
-            Route::Kv(_) => Work::KeyRequest,
-            Route::Family(Family::Session, rest) if rest.starts_with("renew/") => Work::Renewal,
-            // Monitoring must not wait behind the crowd that it is to show.
-            Route::Family(
-                Family::Agent | Family::Autopilot | Family::Servers | Family::Status | Family::Top,
-                _,
-            ) => Work::OtherRequest,
-            Route::Family(..) if is_read => Work::Read,
-            _ => Work::OtherRequest,
+            Work::KeyRequest if lists => Work::Read,
+            Work::Read if !is_read => Work::OtherRequest,
+            work => work,
         };
         // The holder of a semaphore waits on its prefix, in the consistent mode.
         let may_guard_lock = !lists || blocks && is_consistent;
         let is_essential =
-            work == Work::Renewal || is_read && may_guard_lock && matches!(route, Route::Kv(_));
+            work == Work::Renewal || is_read && may_guard_lock && of_route == Work::KeyRequest;
         Self { work, is_essential }
     }
 }
@@ -73,7 +65,7 @@ impl Class {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::path;
+    use crate::lookup;
 
     #[test]
     fn requests_have_their_classes() {
@@ -97,7 +89,7 @@ mod tests {
         ] {
             let (method, target) = request.split_once(' ').unwrap();
             let (method, uri) = (method.parse().unwrap(), http::Uri::from_static(target));
-            let class = Class::of(&method, &path::parse(&method, uri.path()), uri.query());
+            let class = Class::of(&method, lookup::find(&method, &uri).route.work, uri.query());
             assert_eq!(class, Class { work, is_essential }, "{request}");
         }
     }

@@ -9,16 +9,13 @@ use curia_config::http_rules::HttpRules;
 use http::{Method, Uri, request::Parts};
 use wire::ReadMode;
 
-use super::{
-    params::Params,
-    path::{Family, Route},
-};
+use super::params::Params;
 
-/// The head as `rules` change it; `None` if they do not.
+/// The head as `rules` change it; `None` if they do not. `is_discovery` holds for the catalog and health.
 #[inline]
 pub(crate) fn apply_rules(
     parts: &Parts,
-    route: &Route<'_>,
+    is_discovery: bool,
     rules: &HttpRules,
 ) -> Option<Box<Parts>> {
     if rules.ignores_cached
@@ -26,7 +23,7 @@ pub(crate) fn apply_rules(
     {
         return Some(head);
     }
-    with_max_stale(parts, route, rules.discovery_max_stale?)
+    with_max_stale(parts, rules.discovery_max_stale.filter(|_| is_discovery)?)
 }
 
 /// The head without `?cached`; `None` if it has none or is malformed.
@@ -40,11 +37,9 @@ fn without_cached(parts: &Parts) -> Option<Box<Parts>> {
     with_target(parts, &format!("{}?{}", parts.uri.path(), kept.join("&")))
 }
 
-/// The head with `?max_stale`; `None` if the request is no such read, chooses its own mode or is malformed.
-fn with_max_stale(parts: &Parts, route: &Route<'_>, max_stale: Duration) -> Option<Box<Parts>> {
-    if parts.method != Method::GET
-        || !matches!(route, Route::Family(Family::Catalog | Family::Health, _))
-    {
+/// The head with `?max_stale`; `None` if the request is no read, chooses its own mode or is malformed.
+fn with_max_stale(parts: &Parts, max_stale: Duration) -> Option<Box<Parts>> {
+    if parts.method != Method::GET {
         return None;
     }
     let params = Params::parse(parts.uri.query()).ok()?;

@@ -1,4 +1,4 @@
-//! Request parsing: path, route, parameters, body and read options.
+//! Request parsing: path, parameters, body and read options.
 
 pub(crate) mod body;
 pub(crate) mod browser;
@@ -15,7 +15,6 @@ pub(crate) mod params;
 pub(crate) mod path;
 pub(crate) mod plain;
 pub(crate) mod reads;
-pub(crate) mod routes;
 pub(crate) mod tenant;
 pub(crate) mod ttl;
 pub(crate) mod unsupported;

@@ -24,25 +24,23 @@ use crate::{
     handler::{
         admit::{Admitted, Form, Incoming, Refusal, admit},
         context::Context,
+        route::Target,
     },
-    request::{
-        class::Class,
-        path::{self, Route},
-        routes,
-    },
+    lookup,
+    request::class::Class,
     response::{
         json::Style,
         reply::{Finished, Reply},
     },
 };
 
-type Admission<G> = Result<Admitted<G>, Refusal>;
+type Admission = Result<Admitted, Refusal>;
 
 /// How far a request has come when it gets a task.
-enum Progress<G: Gateway> {
+enum Progress {
     Received(Instant),
     /// A get that was refused, or that the event loop has not answered.
-    Decided(Admission<G>),
+    Decided(Admission),
 }
 
 /// What the requests of one link share.
@@ -91,16 +89,15 @@ impl<G: Gateway> KvLink<G> {
         }
     }
 
-    fn admit(&self, request: &KvRequest<'_>, route: &Route<'_>, begun: Instant) -> Admission<G> {
+    fn admit(&self, request: &KvRequest<'_>, target: &Target<'_>, begun: Instant) -> Admission {
         self.context.load.kv_commands.update(|count| count + 1);
         let method = &request.op.method();
         let incoming = Incoming {
             form: Form::Command(request),
             connection: &self.connection,
             method,
-            route,
-            served: routes::place_of(route),
-            class: Class::of(method, route, None),
+            target,
+            class: Class::of(method, target.route.work, None),
             begun,
         };
         admit(&self.context, &incoming)
@@ -111,20 +108,18 @@ impl<G: Gateway> KvLink<G> {
         &self,
         request: &KvRequest<'_>,
         begun: Instant,
-    ) -> Option<(Bytes, ReadMode, Admission<G>)> {
+    ) -> Option<(Bytes, ReadMode, Admission)> {
         let (context, KvOp::Get { mode, .. }) = (&*self.context, &request.op) else {
             return None;
         };
         if context.stopping.has_begun() || context.style(false) != Style::Compact {
             return None;
         }
-        let route = path::parse(&request.op.method(), request.path);
-        let Route::Kv(key) = &route else {
-            return None;
-        };
+        let target = lookup::find_path(&request.op.method(), request.path);
+        let key = target.key()?;
         let principal = context.known_principal_of(token_on_link(request.token))?;
         single_key::may_get(context, &principal, key).then(|| {
-            let admission = self.admit(request, &route, begun);
+            let admission = self.admit(request, &target, begun);
             (Bytes::copy_from_slice(key), *mode, admission)
         })
     }
@@ -148,13 +143,13 @@ impl<G: Gateway> KvLink<G> {
             .then(|| status_of(&result.outcome))
     }
 
-    fn spawn(self: Rc<Self>, call: KvCall, progress: Progress<G>) {
+    fn spawn(self: Rc<Self>, call: KvCall, progress: Progress) {
         // Boxed, because the executor copies a task's future several times.
         pacing::spawn(Work::KeyRequest, Box::pin(self.answer(call, progress)));
     }
 
     /// Answers one request in a task.
-    async fn answer(self: Rc<Self>, call: KvCall, progress: Progress<G>) {
+    async fn answer(self: Rc<Self>, call: KvCall, progress: Progress) {
         let context = &*self.context;
         if context.stopping.has_begun() {
             let response = not_acted_on();
@@ -166,9 +161,9 @@ impl<G: Gateway> KvLink<G> {
         let Some(request) = call.request() else {
             return;
         };
-        let route = path::parse(&request.op.method(), request.path);
+        let target = lookup::find_path(&request.op.method(), request.path);
         let admission = match progress {
-            Progress::Received(begun) => self.admit(&request, &route, begun),
+            Progress::Received(begun) => self.admit(&request, &target, begun),
             Progress::Decided(admission) => {
                 // A task that the event loop has spawned inherits no account.
                 let token = Some(token_on_link(request.token));
@@ -186,8 +181,8 @@ impl<G: Gateway> KvLink<G> {
                     }
                 };
                 let caller = context.principal_of(Some(token_on_link(request.token)), || purpose);
-                let result = match (caller.await, &route) {
-                    (Ok(principal), Route::Kv(key)) => {
+                let result = match (caller.await, target.key()) {
+                    (Ok(principal), Some(key)) => {
                         single_key::run(context, &principal, &request, key).await
                     }
                     (Ok(_), _) => Err(HttpError::bad("The path of a KV command names no key")),

@@ -8,7 +8,6 @@ use std::collections::HashSet;
 
 use curia_acl::Template;
 use curia_config::acl::DownPolicy;
-use curia_gateway::Gateway;
 use curia_query::AclQuery;
 use curia_syntax::go_compat::quote;
 use serde_json::{Map, Value, json};
@@ -24,8 +23,8 @@ pub(super) enum Identities {
 }
 
 /// The token's document with its policies and roles.
-pub(super) async fn token<G: Gateway>(
-    call: &mut Call<'_, G>,
+pub(super) async fn token(
+    call: &mut Call<'_>,
     asked: ReadOptions,
     token: &[u8],
     identities: Identities,
@@ -142,8 +141,8 @@ fn of_identities(document: &Map<String, Value>) -> Vec<Value> {
     policies
 }
 
-async fn ask<G: Gateway>(
-    call: &mut Call<'_, G>,
+async fn ask(
+    call: &mut Call<'_>,
     asked: ReadOptions,
     question: AclQuery,
 ) -> Result<Option<Map<String, Value>>, HttpError> {

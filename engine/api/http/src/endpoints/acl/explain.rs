@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use curia_acl::{Access, Resource, Rule, Rules, node_identity, service_identity};
-use curia_gateway::{Gateway, auth::ask};
+use curia_gateway::auth::ask;
 use curia_query::{AclQuery, acl::Resolved};
 use curia_runtime::pacing::wait_for_slice;
 use curia_syntax::go_compat::quote;
@@ -66,7 +66,7 @@ struct Source {
     roles: Vec<String>,
 }
 
-pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>, accessor: &str) -> Outcome<G> {
+pub(super) async fn answer(call: &mut Call<'_>, accessor: &str) -> Outcome {
     ids::check("token", accessor)?;
     let context = call.context;
     let resolver = context.acl_resolver.enabled().ok_or_else(no_token)?;
@@ -82,7 +82,7 @@ pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>, accessor: &str) ->
         return Err(no_token());
     }
     // `sources` takes the identities from the resolved token.
-    let token = expanded::token(&mut call, asked, &token, expanded::Identities::Omit).await?;
+    let token = expanded::token(call, asked, &token, expanded::Identities::Omit).await?;
     let token: Expanded = serde_json::from_slice(&token)
         .map_err(|error| HttpError::internal(format!("internal error: {error}")))?;
     let datacenter = &context.info.datacenter;

@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Instant};
 use curia_fsm::{
     Refusal, acl::TokenDelete, login::LoginCommand, records::RecordOp, replication::Kind,
 };
-use curia_gateway::{
-    Gateway,
-    auth::{AccessState, ask, forbidden, forbidden_by, unix_time_ns},
-};
+use curia_gateway::auth::{AccessState, ask, forbidden, forbidden_by, unix_time_ns};
 use curia_io::random::random_uuid;
 use curia_query::AclQuery;
 use curia_state::records::AclToken;
@@ -39,7 +36,7 @@ struct Login {
     meta: BTreeMap<String, String>,
 }
 
-pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn login(call: &mut Call<'_>) -> Outcome {
     let context = call.context;
     let body = call.body_within(LOGIN_BYTES_MAX).await?;
     // After the body, so that slow senders hold no permit.
@@ -47,8 +44,7 @@ pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let request: Login = decode(&body)?;
     let description = description(&request.meta)?;
     for _ in 0..ATTEMPTS_MAX {
-        let Some(stored) = methods::StoredMethod::read(&mut call, &request.authmethod).await?
-        else {
+        let Some(stored) = methods::StoredMethod::read(call, &request.authmethod).await? else {
             let name = &request.authmethod;
             let why = format!("ACL not found: auth method {name:?} not found");
             return Err(forbidden_by(RefusalCode::NoAuthMethod, why).into());
@@ -60,7 +56,7 @@ pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             .claims(&permit, name, &config, &request.bearertoken)
             .await?;
         // Only now, so that a caller without a valid JWT cannot have a thousand rules read.
-        let bindings = methods::bindings(&mut call, name).await?;
+        let bindings = methods::bindings(call, name).await?;
         let Some(bindings) = bindings
             .filter(|it| stored.is_like(&it.method))
             .map(Arc::new)
@@ -101,10 +97,10 @@ pub(super) async fn login<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             ..permissions
         };
         let index = bindings.index;
-        match methods::write(&mut call, &LoginCommand::Login { token, index }).await {
+        match methods::write(call, &LoginCommand::Login { token, index }).await {
             Ok(done) if done.ok => {
                 let view = whole();
-                return written(&mut call, AclQuery::Token { accessor, view }).await;
+                return written(call, AclQuery::Token { accessor, view }).await;
             }
             Ok(_) => {
                 let why = "Permission denied: no binding rule gives this JWT an identity or an \
@@ -131,7 +127,7 @@ fn description(meta: &BTreeMap<String, String>) -> Result<String, HttpError> {
     }
 }
 
-pub(super) async fn logout<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn logout(call: &mut Call<'_>) -> Outcome {
     let context = call.context;
     call.body_within(LOGIN_BYTES_MAX).await?;
     let secret = call.secret().into_owned();

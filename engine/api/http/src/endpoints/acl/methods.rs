@@ -65,30 +65,44 @@ struct Variables {
     name: String,
 }
 
-pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>, kind: &str, id: &str) -> Outcome<G> {
-    let (call, method) = (&mut call, id.to_owned());
-    if kind == "binding-rule" && !id.is_empty() {
+pub(crate) async fn list_methods(call: &mut Call<'_>) -> Outcome {
+    get(call, LoginQuery::Methods).await
+}
+
+pub(crate) async fn list_rules(call: &mut Call<'_>) -> Outcome {
+    let method = call.params.get("authmethod").unwrap_or_default().to_owned();
+    get(call, LoginQuery::Rules(method)).await
+}
+
+pub(super) async fn method(call: &mut Call<'_>, name: &str) -> Outcome {
+    match call.parts.method {
+        Method::PUT => set_method(call, name).await,
+        Method::DELETE => delete_method(call, name).await,
+        _ => get(call, LoginQuery::Method(name.to_owned())).await,
+    }
+}
+
+pub(super) async fn rule(call: &mut Call<'_>, id: &str) -> Outcome {
+    if !id.is_empty() {
         ids::check("binding rule", id)?;
     }
-    let query = match (kind, call.parts.method.clone()) {
-        ("auth-method", Method::PUT) => return set_method(call, id).await,
-        ("auth-method", Method::DELETE) => return delete_method(call, id).await,
-        ("auth-method", _) => LoginQuery::Method(method),
-        ("auth-methods", _) => LoginQuery::Methods,
-        ("binding-rule", Method::PUT) => return set_rule(call, &id.to_lowercase()).await,
-        ("binding-rule", Method::DELETE) => {
+    match call.parts.method {
+        Method::PUT => set_rule(call, &id.to_lowercase()).await,
+        Method::DELETE => {
             let written = write(call, &LoginCommand::DeleteRule(id.to_owned())).await?;
-            return deleted(call, written, "Cannot find binding rule to delete");
+            deleted(call, written, "Cannot find binding rule to delete")
         }
-        ("binding-rule", _) => LoginQuery::Rule(id.to_owned()),
-        _ => LoginQuery::Rules(call.params.get("authmethod").unwrap_or_default().to_owned()),
-    };
+        _ => get(call, LoginQuery::Rule(id.to_owned())).await,
+    }
+}
+
+async fn get(call: &mut Call<'_>, query: LoginQuery) -> Outcome {
     let options = ReadOptions::parse(&call.params)?;
     show(call, options, &query).await
 }
 
-async fn read<G: Gateway>(
-    call: &mut Call<'_, G>,
+async fn read(
+    call: &mut Call<'_>,
     options: ReadOptions,
     query: &LoginQuery,
 ) -> Result<(Meta, JsonStream), HttpError> {
@@ -106,11 +120,7 @@ async fn read<G: Gateway>(
     Ok((meta, text))
 }
 
-async fn show<G: Gateway>(
-    call: &mut Call<'_, G>,
-    options: ReadOptions,
-    query: &LoginQuery,
-) -> Outcome<G> {
+async fn show(call: &mut Call<'_>, options: ReadOptions, query: &LoginQuery) -> Outcome {
     let (meta, text) = read(call, options, query).await?;
     let reply = match query {
         LoginQuery::Methods | LoginQuery::Rules(_) => Reply::json(call.content(text).await?),
@@ -124,8 +134,8 @@ async fn show<G: Gateway>(
 }
 
 /// The current result of a query; `None` for a missing object.
-async fn look_up<G: Gateway, T: serde::de::DeserializeOwned>(
-    call: &mut Call<'_, G>,
+async fn look_up<T: serde::de::DeserializeOwned>(
+    call: &mut Call<'_>,
     query: LoginQuery,
 ) -> Result<Option<T>, HttpError> {
     let (_, text) = read(call, ReadOptions::default(), &query).await?;
@@ -145,10 +155,7 @@ pub(super) struct StoredMethod {
 
 impl StoredMethod {
     /// A method without its rules.
-    pub async fn read<G: Gateway>(
-        call: &mut Call<'_, G>,
-        name: &str,
-    ) -> Result<Option<Self>, HttpError> {
+    pub async fn read(call: &mut Call<'_>, name: &str) -> Result<Option<Self>, HttpError> {
         match name.len() <= NAME_BYTES_MAX {
             true => look_up(call, LoginQuery::Method(name.to_owned())).await,
             false => Ok(None),
@@ -167,15 +174,15 @@ impl StoredMethod {
 }
 
 /// A method with its rules.
-pub(super) async fn bindings<G: Gateway>(
-    call: &mut Call<'_, G>,
+pub(super) async fn bindings(
+    call: &mut Call<'_>,
     name: &str,
 ) -> Result<Option<Bindings>, HttpError> {
     look_up(call, LoginQuery::Bindings(name.to_owned())).await
 }
 
-pub(super) async fn write<G: Gateway>(
-    call: &mut Call<'_, G>,
+pub(super) async fn write(
+    call: &mut Call<'_>,
     command: &LoginCommand,
 ) -> Result<Written, HttpError> {
     call.acquire(false)?;
@@ -196,7 +203,7 @@ pub(super) async fn write<G: Gateway>(
     })
 }
 
-fn deleted<G: Gateway>(call: &Call<'_, G>, written: Written, missing: &str) -> Outcome<G> {
+fn deleted(call: &Call<'_>, written: Written, missing: &str) -> Outcome {
     let style = call.context.style(call.params.pretty);
     match written.ok {
         true => Ok(Reply::written(true, written.index.0, style)),
@@ -204,7 +211,7 @@ fn deleted<G: Gateway>(call: &Call<'_, G>, written: Written, missing: &str) -> O
     }
 }
 
-async fn delete_method<G: Gateway>(call: &mut Call<'_, G>, name: &str) -> Outcome<G> {
+async fn delete_method(call: &mut Call<'_>, name: &str) -> Outcome {
     let command = LoginCommand::DeleteMethod(name.to_owned());
     loop {
         let written = write(call, &command).await?;
@@ -214,7 +221,7 @@ async fn delete_method<G: Gateway>(call: &mut Call<'_, G>, name: &str) -> Outcom
     }
 }
 
-async fn set_method<G: Gateway>(call: &mut Call<'_, G>, named: &str) -> Outcome<G> {
+async fn set_method(call: &mut Call<'_>, named: &str) -> Outcome {
     let mut body: MethodBody = call.json().await?;
     if body.name.is_empty() {
         named.clone_into(&mut body.name);
@@ -261,11 +268,7 @@ async fn set_method<G: Gateway>(call: &mut Call<'_, G>, named: &str) -> Outcome<
 }
 
 /// Shows an object that was just written, with the warnings about it.
-async fn show_written<G: Gateway>(
-    call: &mut Call<'_, G>,
-    query: &LoginQuery,
-    notes: Vec<String>,
-) -> Outcome<G> {
+async fn show_written(call: &mut Call<'_>, query: &LoginQuery, notes: Vec<String>) -> Outcome {
     let warnings = Vec::from_iter(notes.iter().map(|note| printable(note)));
     for warning in &warnings {
         log::warn!(target: "agent.acl", "{warning}");
@@ -327,7 +330,7 @@ fn validate(body: MethodBody, is_secondary: bool) -> Result<AclAuthMethod, Strin
     })
 }
 
-async fn set_rule<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Outcome<G> {
+async fn set_rule(call: &mut Call<'_>, id: &str) -> Outcome {
     let (mut body, create): (RuleBody, _) = (call.json().await?, id.is_empty());
     if !body.id.is_empty() && !body.id.eq_ignore_ascii_case(id) {
         return Err(HttpError::bad(

@@ -9,11 +9,11 @@ mod expanded;
 mod expiry;
 mod explain;
 mod ids;
-mod login;
-mod methods;
-mod mode;
+pub(crate) mod login;
+pub(crate) mod methods;
+pub(crate) mod mode;
 pub(crate) mod request;
-mod templates;
+pub(crate) mod templates;
 
 use std::{borrow::Cow, path::Path};
 
@@ -50,65 +50,57 @@ pub(crate) const RESET_FILE: &str = "acl-bootstrap-reset";
 /// `rejected` in a response with status 500 whose write was not applied.
 const X_CURIA_OUTCOME: HeaderName = HeaderName::from_static("x-curia-outcome");
 
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    // With ACLs off, a client agent may still enforce the mode of a lost cluster, which only that route lowers.
-    if !call.context.acl_resolver.is_enabled() && rest != "mode" {
-        return Err(HttpError::acl_disabled());
-    }
-    let (kind, argument) = rest.split_once('/').unwrap_or((rest, ""));
-    let argument = &*decode_name(kind, argument);
-    let allowed: &[Method] = match (kind, argument) {
-        ("bootstrap", "") => &[Method::PUT],
-        ("mode", "") => &[Method::GET, Method::PUT],
-        (
-            "tokens" | "policies" | "roles" | "replication" | "auth-methods" | "binding-rules",
-            "",
-        ) => &[Method::GET],
-        ("token" | "policy" | "role", "") => &[Method::PUT],
-        ("token", "self") | ("templated-policies", "") => &[Method::GET],
-        ("templated-policy", of) if of.starts_with("name") => &[Method::GET],
-        ("templated-policy", of) if of.starts_with("preview") => &[Method::POST],
-        ("token", of) if of.ends_with("/clone") => &[Method::PUT],
-        ("token", of) if of.ends_with("/explain") => &[Method::GET],
-        ("policy" | "role", of) if of.starts_with("name/") => &[Method::GET],
-        ("token" | "policy" | "role", _) => &[Method::GET, Method::PUT, Method::DELETE],
-        ("auth-method" | "binding-rule", "") => &[Method::PUT],
-        ("auth-method" | "binding-rule", _) => &[Method::GET, Method::PUT, Method::DELETE],
-        ("login" | "logout", "") => &[Method::POST],
-        _ => return call.unknown(),
+/// What a route reads or writes by the id in its path.
+#[derive(Clone, Copy)]
+pub(crate) enum Object {
+    Token,
+    TokenClone,
+    TokenRules,
+    Policy,
+    Role,
+    Method,
+    Rule,
+}
+
+/// Answers a request for one object. Without an id, it can only create one.
+pub(crate) async fn object(call: &mut Call<'_>, object: Object) -> Outcome {
+    let id = call.argument();
+    // An id with a slash in it matches only the token's own route.
+    let (object, id) = match (object, id.rsplit_once('/')) {
+        (Object::Token, Some((id, "clone"))) => (Object::TokenClone, id),
+        (Object::Token, Some((id, "explain"))) => (Object::TokenRules, id),
+        _ => (object, id),
+    };
+    let allowed: &[Method] = match (object, id) {
+        (Object::TokenRules, _) => &[Method::GET],
+        (Object::TokenClone, _) | (_, "") => &[Method::PUT],
+        _ => call.target.route.methods,
     };
     if let Some(reply) = call.refuse_other_methods(allowed) {
         return Ok(reply);
     }
-    let method = call.parts.method.clone();
-    match (kind, argument, method) {
-        ("bootstrap", ..) => bootstrap(call).await,
-        ("mode", ..) => Box::pin(mode::answer(call)).await,
-        ("replication", ..) => super::replication::acl_status(call).await,
-        ("token", "self", _) => own_token(call).await,
-        ("login", ..) => Box::pin(login::login(call)).await,
-        ("logout", ..) => Box::pin(login::logout(call)).await,
-        (kind, argument, method) => {
-            let principal = call.principal().await?;
-            let outcome = match kind {
-                "token" | "tokens" => tokens(call, &principal, kind, argument, &method).await,
-                "policy" | "policies" => policies(call, kind, argument, &method).await,
-                "role" | "roles" => roles(call, kind, argument, &method).await,
-                "templated-policy" | "templated-policies" => {
-                    templates::answer(call, argument).await
-                }
-                _ => Box::pin(methods::answer(call, kind, argument)).await,
-            };
-            if matches!(method, Method::PUT | Method::DELETE) {
-                return outcome.or_else(mark_rejection::<G>);
-            }
-            outcome
-        }
+    let outcome = match object {
+        Object::Token => token(call, id).await,
+        Object::TokenClone => clone_token(call, id).await,
+        Object::TokenRules => explain::answer(call, id).await,
+        Object::Policy => policy(call, id).await,
+        Object::Role => role(call, id).await,
+        Object::Method => methods::method(call, &decode_name(id)).await,
+        Object::Rule => methods::rule(call, id).await,
+    };
+    match call.parts.method {
+        Method::GET => outcome,
+        _ => outcome.or_else(mark_rejection),
     }
 }
 
+/// `/v1/acl/policy/name` and `/v1/acl/role/name`, whose last segment counts as an id.
+pub(crate) async fn refuse_name_as_id(_: &mut Call<'_>, kind: &str) -> Outcome {
+    Err(ids::check(kind, "name").expect_err("it is no UUID"))
+}
+
 /// Marks the refusal of an object's write. Consul gives it status 500, which a write of unknown outcome has too.
-fn mark_rejection<G: Gateway>(error: HttpError) -> Outcome<G> {
+fn mark_rejection(error: HttpError) -> Outcome {
     let is_refusal = error.cause.is_none() && !error.follows_write;
     if !is_refusal || error.status != StatusCode::INTERNAL_SERVER_ERROR {
         return Err(error);
@@ -117,12 +109,8 @@ fn mark_rejection<G: Gateway>(error: HttpError) -> Outcome<G> {
 }
 
 /// Decodes the name in a path a second time, because Consul's Go client escapes it twice. No valid name has a `%`.
-fn decode_name<'a>(kind: &str, argument: &'a str) -> Cow<'a, str> {
-    match (kind, argument.split_once('/')) {
-        ("policy" | "role" | "templated-policy", Some(("name" | "preview", _)))
-        | ("auth-method", _) => percent_decode_str(argument).decode_utf8_lossy(),
-        _ => Cow::Borrowed(argument),
-    }
+fn decode_name(name: &str) -> Cow<'_, str> {
+    percent_decode_str(name).decode_utf8_lossy()
 }
 
 /// Whether the caller sees the secrets of tokens, and the time for expiry.
@@ -134,7 +122,7 @@ fn view(principal: &Principal) -> View {
 }
 
 /// Refuses a result with secrets if the caller lost `acl:write` during a blocking query.
-async fn still_shown<G: Gateway>(call: &mut Call<'_, G>, hidden: bool) -> Result<(), HttpError> {
+async fn still_shown(call: &mut Call<'_>, hidden: bool) -> Result<(), HttpError> {
     let principal = call.principal().await?;
     match hidden {
         true => Ok(()),
@@ -162,11 +150,7 @@ fn not_found(kind: &str) -> HttpError {
 }
 
 /// The result of a query for one object, or `missing` if it does not exist.
-async fn one<G: Gateway>(
-    call: &mut Call<'_, G>,
-    question: AclQuery,
-    missing: HttpError,
-) -> Outcome<G> {
+async fn one(call: &mut Call<'_>, question: AclQuery, missing: HttpError) -> Outcome {
     let asked = ReadOptions::parse(&call.params)?;
     let is_token = matches!(
         question,
@@ -188,7 +172,7 @@ async fn one<G: Gateway>(
 }
 
 /// Reads back the object that was just written.
-async fn written<G: Gateway>(call: &mut Call<'_, G>, question: AclQuery) -> Outcome<G> {
+async fn written(call: &mut Call<'_>, question: AclQuery) -> Outcome {
     let read = call.ask(ReadOptions::default(), question.into()).await;
     let (_, document) = read.map_err(HttpError::after_write)?;
     match &document[..] {
@@ -200,11 +184,7 @@ async fn written<G: Gateway>(call: &mut Call<'_, G>, question: AclQuery) -> Outc
 }
 
 /// `true`, or a 404 if the object did not exist.
-async fn deleted<G: Gateway>(
-    call: &mut Call<'_, G>,
-    op: RecordOp,
-    missing: &'static str,
-) -> Outcome<G> {
+async fn deleted(call: &mut Call<'_>, op: RecordOp, missing: &'static str) -> Outcome {
     let written = call.write(&op, "").await?;
     match written.ok {
         true => {
@@ -217,7 +197,7 @@ async fn deleted<G: Gateway>(
 
 // ------------------------------------------------------------------------------------ bootstrap
 
-async fn bootstrap<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn bootstrap(call: &mut Call<'_>) -> Outcome {
     let body = call.body().await?;
     let secret = request::bootstrap_secret(&body)?;
     let file = call.context.info.data_dir.join(RESET_FILE);
@@ -298,7 +278,7 @@ pub fn management_token(secret: String, description: &str) -> AclToken {
 
 // --------------------------------------------------------------------------------------- tokens
 
-async fn own_token<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn own_token(call: &mut Call<'_>) -> Outcome {
     let secret = call.secret().into_owned();
     // A request without a token must not read the anonymous token.
     if secret == ANONYMOUS_SECRET && call.presented_token().is_empty() {
@@ -306,38 +286,28 @@ async fn own_token<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     }
     let view = whole();
     let question = AclQuery::TokenSelf { secret, view };
-    one(&mut call, question, no_token()).await
+    one(call, question, no_token()).await
 }
 
-async fn tokens<G: Gateway>(
-    mut call: Call<'_, G>,
-    principal: &Principal,
-    kind: &str,
-    id: &str,
-    method: &Method,
-) -> Outcome<G> {
-    if kind == "tokens" {
-        let view = view(principal);
-        let hidden = view.hide_secrets;
-        let param = |name: &str| call.params.get(name).unwrap_or_default().to_owned();
-        let question = AclQuery::Tokens {
-            policy: param("policy"),
-            role: param("role"),
-            auth_method: param("authmethod"),
-            service: param("servicename"),
-            view,
-        };
-        let shown = call.read(question.into()).await?;
-        still_shown(&mut call, hidden).await?;
-        return Ok(shown);
-    }
-    if let Some(id) = id.strip_suffix("/clone") {
-        return clone_token(call, id).await;
-    }
-    if let Some(id) = id.strip_suffix("/explain") {
-        return Box::pin(explain::answer(call, id)).await;
-    }
-    match *method {
+pub(crate) async fn list_tokens(call: &mut Call<'_>) -> Outcome {
+    let view = view(&call.principal().await?);
+    let hidden = view.hide_secrets;
+    let param = |name: &str| call.params.get(name).unwrap_or_default().to_owned();
+    let question = AclQuery::Tokens {
+        policy: param("policy"),
+        role: param("role"),
+        auth_method: param("authmethod"),
+        service: param("servicename"),
+        view,
+    };
+    let shown = call.read(question.into()).await?;
+    still_shown(call, hidden).await?;
+    Ok(shown)
+}
+
+async fn token(call: &mut Call<'_>, id: &str) -> Outcome {
+    let principal = call.principal().await?;
+    match call.parts.method {
         Method::PUT => {
             let body = call.body().await?;
             let now_ns = unix_time_ns();
@@ -362,27 +332,22 @@ async fn tokens<G: Gateway>(
             let gateway = &call.context.gateway;
             prepare_token_deletion(gateway, gateway.server()?, &ids).await?;
             let op = RecordOp::AclTokenDelete(TokenDelete { ids });
-            deleted(&mut call, op, "Cannot find token to delete").await
+            deleted(call, op, "Cannot find token to delete").await
         }
         _ => {
             ids::check("token", id)?;
             let accessor = id.to_owned();
-            let view = view(principal);
+            let view = view(&principal);
             let hidden = view.hide_secrets;
             let question = AclQuery::Token { accessor, view };
-            let shown = one(&mut call, question, no_token()).await?;
-            still_shown(&mut call, hidden).await?;
+            let shown = one(call, question, no_token()).await?;
+            still_shown(call, hidden).await?;
             Ok(shown)
         }
     }
 }
 
-async fn set_token<G: Gateway>(
-    mut call: Call<'_, G>,
-    mut token: AclToken,
-    create: bool,
-    now_ns: u64,
-) -> Outcome<G> {
+async fn set_token(call: &mut Call<'_>, mut token: AclToken, create: bool, now_ns: u64) -> Outcome {
     if create {
         for id in [&mut token.accessor_id, &mut token.secret_id] {
             if id.is_empty() {
@@ -400,10 +365,10 @@ async fn set_token<G: Gateway>(
     });
     call.write(&op, "").await?;
     let view = whole();
-    written(&mut call, AclQuery::Token { accessor, view }).await
+    written(call, AclQuery::Token { accessor, view }).await
 }
 
-async fn clone_token<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+async fn clone_token(call: &mut Call<'_>, id: &str) -> Outcome {
     let body = call.body().await?;
     let description = request::description(&body)?;
     ids::check("token", id)?;
@@ -433,25 +398,21 @@ async fn clone_token<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> 
 
 // ------------------------------------------------------------------------------------- policies
 
-async fn policies<G: Gateway>(
-    mut call: Call<'_, G>,
-    kind: &str,
-    id: &str,
-    method: &Method,
-) -> Outcome<G> {
-    let missing = not_found("policy");
-    if kind == "policies" {
-        return call.read(AclQuery::Policies.into()).await;
-    }
-    if let Some(name) = id.strip_prefix("name/") {
-        let name = super::catalog::named(name, "Missing policy Name")?;
-        return one(&mut call, AclQuery::PolicyByName { name }, missing).await;
-    }
-    if *method != Method::PUT {
+pub(crate) async fn list_policies(call: &mut Call<'_>) -> Outcome {
+    call.read(AclQuery::Policies.into()).await
+}
+
+pub(crate) async fn policy_by_name(call: &mut Call<'_>) -> Outcome {
+    let name = super::catalog::named(&decode_name(call.argument()), "Missing policy Name")?;
+    one(call, AclQuery::PolicyByName { name }, not_found("policy")).await
+}
+
+async fn policy(call: &mut Call<'_>, id: &str) -> Outcome {
+    if call.parts.method != Method::PUT {
         ids::check("policy", id)?;
     }
     let id = id.to_lowercase();
-    match *method {
+    match call.parts.method {
         Method::PUT => {
             let body = call.body().await?;
             let mut policy = request::policy(&body)?;
@@ -473,38 +434,34 @@ async fn policies<G: Gateway>(
             let policies = vec![policy];
             let op = RecordOp::AclPolicySet(PolicySet { policies, create });
             call.write(&op, "").await?;
-            written(&mut call, AclQuery::Policy { id }).await
+            written(call, AclQuery::Policy { id }).await
         }
         Method::DELETE => {
             let op = RecordOp::AclPolicyDelete(PolicyDelete { ids: vec![id] });
-            deleted(&mut call, op, "Cannot find policy to delete").await
+            deleted(call, op, "Cannot find policy to delete").await
         }
-        _ => one(&mut call, AclQuery::Policy { id }, missing).await,
+        _ => one(call, AclQuery::Policy { id }, not_found("policy")).await,
     }
 }
 
 // ---------------------------------------------------------------------------------------- roles
 
-async fn roles<G: Gateway>(
-    mut call: Call<'_, G>,
-    kind: &str,
-    id: &str,
-    method: &Method,
-) -> Outcome<G> {
-    let missing = not_found("role");
-    if kind == "roles" {
-        let policy = call.params.get("policy").unwrap_or_default().to_owned();
-        return call.read(AclQuery::Roles { policy }.into()).await;
-    }
-    if let Some(name) = id.strip_prefix("name/") {
-        let name = super::catalog::named(name, "Missing role Name")?;
-        return one(&mut call, AclQuery::RoleByName { name }, missing).await;
-    }
-    if *method != Method::PUT {
+pub(crate) async fn list_roles(call: &mut Call<'_>) -> Outcome {
+    let policy = call.params.get("policy").unwrap_or_default().to_owned();
+    call.read(AclQuery::Roles { policy }.into()).await
+}
+
+pub(crate) async fn role_by_name(call: &mut Call<'_>) -> Outcome {
+    let name = super::catalog::named(&decode_name(call.argument()), "Missing role Name")?;
+    one(call, AclQuery::RoleByName { name }, not_found("role")).await
+}
+
+async fn role(call: &mut Call<'_>, id: &str) -> Outcome {
+    if call.parts.method != Method::PUT {
         ids::check("role", id)?;
     }
     let id = id.to_lowercase();
-    match *method {
+    match call.parts.method {
         Method::PUT => {
             let body = call.body().await?;
             let mut role = request::role(&body)?;
@@ -521,12 +478,12 @@ async fn roles<G: Gateway>(
             let roles = vec![role];
             let op = RecordOp::AclRoleSet(RoleSet { roles, create });
             call.write(&op, "").await?;
-            written(&mut call, AclQuery::Role { id }).await
+            written(call, AclQuery::Role { id }).await
         }
         Method::DELETE => {
             let op = RecordOp::AclRoleDelete(RoleDelete { ids: vec![id] });
-            deleted(&mut call, op, "Cannot find role to delete").await
+            deleted(call, op, "Cannot find role to delete").await
         }
-        _ => one(&mut call, AclQuery::Role { id }, missing).await,
+        _ => one(call, AclQuery::Role { id }, not_found("role")).await,
     }
 }

@@ -5,7 +5,7 @@
 
 use curia_acl::{Access, Resource};
 use curia_fsm::cluster_facts::ClusterFact;
-use curia_gateway::{Gateway, ServerRequests, auth::check_bootstrap};
+use curia_gateway::{Gateway, ServerRequests, auth::check_bootstrap, dynamic::DynGateway};
 use curia_membership::operator::{ClusterState, Operation};
 use curia_state::AclMode;
 use http::{Method, StatusCode};
@@ -25,9 +25,9 @@ struct ModeBody {
     mode: String,
 }
 
-pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     let state = if call.parts.method == Method::PUT {
-        lower(&mut call).await?
+        lower(call).await?
     } else {
         call.acquire(false)?;
         cluster_state(&call.context.gateway).await?
@@ -39,14 +39,14 @@ pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     Ok(Reply::json(Content::Whole(text)))
 }
 
-async fn cluster_state<G: Gateway>(gateway: &G) -> Result<ClusterState, HttpError> {
+async fn cluster_state(gateway: &DynGateway) -> Result<ClusterState, HttpError> {
     let json = gateway.server()?.operate(Operation::State).await?;
     ClusterState::decode(&json)
         .ok_or_else(|| HttpError::internal("internal error: the leader's state cannot be read"))
 }
 
 /// Returns the state after the change.
-async fn lower<G: Gateway>(call: &mut Call<'_, G>) -> Result<ClusterState, HttpError> {
+async fn lower(call: &mut Call<'_>) -> Result<ClusterState, HttpError> {
     let context = call.context;
     let gateway = &context.gateway;
     let file = context.info.data_dir.join(RESET_FILE);

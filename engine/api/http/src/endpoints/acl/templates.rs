@@ -2,13 +2,13 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use curia_acl::Template;
-use curia_gateway::Gateway;
 use curia_syntax::go_compat::quote;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::request;
+use super::{decode_name, request};
 use crate::{
+    endpoints::catalog::named,
     error::HttpError,
     handler::call::{Call, Outcome},
     response::reply::{Content, Reply},
@@ -17,26 +17,38 @@ use crate::{
 /// Consul's id of a synthetic policy is its rules followed by the FNV-128 offset basis, in hexadecimal.
 const ID_SUFFIX: &str = "6c62272e07bb014262b821756295c58d";
 
-/// `argument` is empty, `name/NAME` or `preview/NAME`.
-pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>, argument: &str) -> Outcome<G> {
+pub(crate) async fn list(call: &mut Call<'_>) -> Outcome {
+    call.body().await?;
+    let entry = |template: &Template| (template.name.to_owned(), shown(template));
+    reply(
+        call,
+        Value::Object(Template::ALL.iter().map(entry).collect()),
+    )
+}
+
+pub(crate) async fn read(call: &mut Call<'_>) -> Outcome {
+    call.body().await?;
+    let name = name_in(call)?;
+    let template = Template::named(&name)
+        .ok_or_else(|| HttpError::bad(format!("Invalid templated policy Name: {name}")))?;
+    reply(call, shown(template))
+}
+
+pub(crate) async fn render(call: &mut Call<'_>) -> Outcome {
     let body = call.body().await?;
-    let document = match argument.split_once('/').unwrap_or((argument, "")) {
-        ("", _) => {
-            let all = Template::ALL.iter();
-            Value::Object(
-                all.map(|template| (template.name.to_owned(), shown(template)))
-                    .collect(),
-            )
-        }
-        (_, "") => return Err(HttpError::bad("Missing templated policy Name")),
-        ("preview", name) => preview(name, &body)?,
-        (_, name) => Template::named(name)
-            .map(shown)
-            .ok_or_else(|| HttpError::bad(format!("Invalid templated policy Name: {name}")))?,
-    };
-    Ok(Reply::json(Content::Whole(
-        call.styled(document.to_string().into()),
-    )))
+    reply(call, preview(&name_in(call)?, &body)?)
+}
+
+fn name_in(call: &Call<'_>) -> Result<String, HttpError> {
+    named(
+        &decode_name(call.argument()),
+        "Missing templated policy Name",
+    )
+}
+
+fn reply(call: &Call<'_>, document: Value) -> Outcome {
+    let text = call.styled(document.to_string().into());
+    Ok(Reply::json(Content::Whole(text)))
 }
 
 fn shown(template: &Template) -> Value {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_config::BootstrapMode;
 use curia_gateway::{
-    Answer, AnswerBody, Gateway, ServerInfo, ServerRequests, auth::Principal,
-    json_stream::JsonStream,
+    Answer, AnswerBody, ClusterView, Gateway, ServerInfo, ServerRequests, auth::Principal,
+    dynamic::DynGateway, json_stream::JsonStream,
 };
 use curia_membership::{
     clients::ClientNode,
@@ -166,8 +166,8 @@ impl MemberRow {
 /// catalog, unless this server's own contact overrides it. With `wan`, the servers of all datacenters.
 ///
 /// Also returns whether ACLs have hidden any.
-pub(super) async fn list<G: Gateway>(
-    context: &Context<G>,
+pub(super) async fn list(
+    context: &Context,
     wan: bool,
     filter: Filter,
     principal: Principal,
@@ -280,7 +280,7 @@ impl MemberText {
 }
 
 /// Waits for one scan if the catalog's nodes have just changed, so that a client is listed when its join returns.
-pub(super) async fn await_pending_scan<G: Gateway>(gateway: &G) {
+pub(super) async fn await_pending_scan(gateway: &DynGateway) {
     let scanned = gateway.client_nodes();
     while gateway.contacts().is_scan_pending && Arc::ptr_eq(&scanned, &gateway.client_nodes()) {
         curia_runtime::timer::sleep(SCAN_POLL).await;
@@ -288,7 +288,7 @@ pub(super) async fn await_pending_scan<G: Gateway>(gateway: &G) {
 }
 
 /// Gives this datacenter's servers their WAN names and addresses, and adds those of other datacenters.
-fn widen_to_wan<G: Gateway>(context: &Context<G>, rows: &mut Vec<MemberRow>) {
+fn widen_to_wan(context: &Context, rows: &mut Vec<MemberRow>) {
     rows.retain(|row| row.tags["role"] == "consul");
     for row in rows.iter_mut() {
         row.name = format!("{}.{}", row.name, context.info.datacenter);
@@ -327,7 +327,7 @@ fn widen_to_wan<G: Gateway>(context: &Context<G>, rows: &mut Vec<MemberRow>) {
 }
 
 /// The raft ids of the read replicas. The peer set does not tell them from other non-voters; the leader does.
-async fn read_replicas<G: Gateway>(context: &Context<G>, status: &ClusterStatus) -> Vec<u64> {
+async fn read_replicas(context: &Context, status: &ClusterStatus) -> Vec<u64> {
     if status.leader.is_empty() || status.members.iter().all(|member| member.voter) {
         return Vec::new();
     }
@@ -343,10 +343,7 @@ async fn read_replicas<G: Gateway>(context: &Context<G>, status: &ClusterStatus)
 }
 
 /// Each member's health in this server's copy of the catalog, in the order of the members.
-async fn healths<G: Gateway>(
-    context: &Context<G>,
-    status: &ClusterStatus,
-) -> Vec<Option<NodeHealth>> {
+async fn healths(context: &Context, status: &ClusterStatus) -> Vec<Option<NodeHealth>> {
     if status.members.is_empty() {
         return Vec::new();
     }

@@ -5,7 +5,7 @@
 
 use curia_config::SERVER_PORT;
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
-use curia_gateway::{Gateway, JoinError, ServerInfo, ServerRequests};
+use curia_gateway::{AgentProcess, ClusterView, Gateway, JoinError, ServerInfo, ServerRequests};
 use curia_membership::events::Occurrence;
 use curia_membership::operator::Operation;
 use curia_membership::wan::WanName;
@@ -27,8 +27,11 @@ use crate::{
 /// Consul's gossip ports, which scripts use in join addresses.
 const GOSSIP_PORTS: [&str; 2] = ["8301", "8302"];
 
-pub(super) async fn join<G: Gateway>(call: Call<'_, G>, address: &str) -> Outcome<G> {
-    super::required(address, "Missing address to join")?;
+pub(crate) async fn join(call: &mut Call<'_>) -> Outcome {
+    let address = call.argument();
+    if address.is_empty() {
+        return Err(HttpError::bad("Missing address to join"));
+    }
     call.acquire(false)?;
     let gateway = &call.context.gateway;
     let target = look_up(&call.context.info, &gateway.status(), address);
@@ -51,7 +54,7 @@ pub(super) async fn join<G: Gateway>(call: Call<'_, G>, address: &str) -> Outcom
     Ok(Reply::new(StatusCode::OK, Content::Empty))
 }
 
-async fn join_wan<G: Gateway>(context: &Context<G>, address: &str) -> Result<(), HttpError> {
+async fn join_wan(context: &Context, address: &str) -> Result<(), HttpError> {
     let wan = context.wan.get();
     let wan = wan.ok_or_else(|| HttpError::internal("Must be a server to join WAN cluster"))?;
     let address = match split(address) {
@@ -66,7 +69,7 @@ async fn join_wan<G: Gateway>(context: &Context<G>, address: &str) -> Result<(),
 }
 
 /// Forces out the server of another datacenter that is named `NODE.DATACENTER`. False if there is none.
-fn force_leave_wan<G: Gateway>(context: &Context<G>, node: &str, prune: bool) -> bool {
+fn force_leave_wan(context: &Context, node: &str, prune: bool) -> bool {
     let Some(mut pool) = context.wan.get().map(|wan| wan.state.pool()) else {
         return false;
     };
@@ -79,17 +82,18 @@ fn force_leave_wan<G: Gateway>(context: &Context<G>, node: &str, prune: bool) ->
     name.map(|name| pool.force_leave(&name, prune)).is_some()
 }
 
-pub(super) async fn leave<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn leave(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let left = call.context.gateway.leave().await;
     left.map_err(operation_error)?;
     Ok(Reply::new(StatusCode::OK, Content::Empty))
 }
 
-pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Outcome<G> {
+pub(crate) async fn force_leave(call: &mut Call<'_>) -> Outcome {
+    let node = call.argument();
     call.acquire(false)?;
     let mut reply = Reply::new(StatusCode::OK, Content::Empty);
-    if stays_after_force_leave(&call, node).await? {
+    if stays_after_force_leave(call, node).await? {
         let warning = format!(
             "node {node:?} responds, so it stays a member; run `curia leave` on it, or stop it and repeat this once \
              `curia members` shows it as failed"
@@ -100,10 +104,7 @@ pub(super) async fn force_leave<G: Gateway>(call: Call<'_, G>, node: &str) -> Ou
 }
 
 /// Removes a node that has failed. Returns true if it is known to run.
-async fn stays_after_force_leave<G: Gateway>(
-    call: &Call<'_, G>,
-    node: &str,
-) -> Result<bool, HttpError> {
+async fn stays_after_force_leave(call: &Call<'_>, node: &str) -> Result<bool, HttpError> {
     let context = call.context;
     let server = context.gateway.server()?;
     await_pending_scan(&context.gateway).await;
@@ -143,7 +144,7 @@ async fn stays_after_force_leave<G: Gateway>(
 }
 
 /// Strips the datacenter from `NAME.DC`, Consul's name of a WAN member, unless a server has that whole name.
-fn node_name<'n, G: Gateway>(context: &Context<G>, node: &'n str) -> &'n str {
+fn node_name<'n>(context: &Context, node: &'n str) -> &'n str {
     let peer_set = context.gateway.peer_set();
     let departed = peer_set.departed.iter().map(|departed| &departed.member);
     let mut known = peer_set.members.iter().chain(departed);

@@ -22,9 +22,10 @@ use std::{collections::BTreeMap, fmt::Write, fs, rc::Rc, sync::Arc};
 use bytes::Bytes;
 use curia_config::options::TelemetryOptions;
 use curia_gateway::{
-    Gateway,
+    AgentProcess,
     audit::Auditor,
-    metrics::{COUNTED, Figures, INTERVAL, Interval, Meters, Timer, Times, timers},
+    dynamic::DynGateway,
+    metrics::{COUNTED, Figures, INTERVAL, Interval, Meters, Timer, Times},
 };
 use curia_runtime::{
     executor::Backend, monitor::line::escape_controls, pacing::longest_round, timer::sleep,
@@ -36,6 +37,7 @@ use serde::Serialize;
 use super::info;
 use crate::{
     connection::admission::Demand,
+    endpoints::routes::timers,
     error::HttpError,
     handler::call::{Call, Outcome},
     response::{
@@ -362,7 +364,8 @@ fn wants_open_metrics(headers: &HeaderMap) -> bool {
 }
 
 /// `/v1/agent/metrics`.
-pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
     let context = call.context;
     let source = Source::of(context);
     let names = Names::new(&source.telemetry);
@@ -386,7 +389,7 @@ pub(crate) fn answer<G: Gateway>(call: &Call<'_, G>) -> Outcome<G> {
 }
 
 /// `/v1/agent/metrics/stream`.
-pub(crate) fn streamed<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn streamed(call: &mut Call<'_>) -> Outcome {
     call.acquire_for(Demand::Watch)?;
     let source = Source::of(call.context);
     let initial = (source, call.lifeline(), false);
@@ -401,15 +404,15 @@ pub(crate) fn streamed<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// The source of every format. It reports the whole process, on whichever executor it is read.
-pub(super) struct Source<G> {
-    gateway: G,
+pub(super) struct Source {
+    gateway: DynGateway,
     pub(super) telemetry: TelemetryOptions,
     meters: Arc<Meters>,
     auditor: Option<Rc<Auditor>>,
 }
 
-impl<G: Gateway> Source<G> {
-    pub(super) fn of(context: &crate::handler::context::Context<G>) -> Self {
+impl Source {
+    pub(super) fn of(context: &crate::handler::context::Context) -> Self {
         Self {
             gateway: context.gateway.clone(),
             telemetry: context.telemetry.borrow().clone(),

@@ -5,15 +5,15 @@
 
 pub(crate) mod info;
 mod members;
-mod membership;
-mod metrics;
-mod monitor;
+pub(crate) mod membership;
+pub(crate) mod metrics;
+pub(crate) mod monitor;
 mod statsd;
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_config::acl::Secret;
-use curia_gateway::Gateway;
+use curia_gateway::{AgentProcess, ClusterView};
 use curia_io::random::random_uuid;
 use curia_membership::clients::Standing;
 use curia_registry::{
@@ -29,6 +29,7 @@ use curia_syntax::{
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::Value;
 
+use super::catalog::named;
 use crate::{
     auth,
     error::HttpError,
@@ -40,88 +41,47 @@ const X_CONSUL_CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-cont
 const X_CONSUL_REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 const X_CURIA_WARNING: HeaderName = HeaderName::from_static("x-curia-warning");
 
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
-    let allowed = match (name, argument.split('/').next().unwrap_or_default()) {
-        (
-            "self" | "members" | "metrics" | "version" | "host" | "services" | "checks" | "monitor",
-            "",
-        )
-        | ("health", "service")
-        | ("metrics", "stream") => Method::GET,
-        ("connect", _) if argument == "ca/roots" => Method::GET,
-        ("service", "register" | "deregister" | "maintenance")
-        | ("check", "register" | "deregister" | "pass" | "warn" | "fail" | "update")
-        | ("maintenance" | "leave", "")
-        | ("join" | "force-leave" | "token", _) => Method::PUT,
-        ("service", _) => Method::GET,
-        _ => return call.unknown(),
+pub(crate) async fn deregister_service(call: &mut Call<'_>) -> Outcome {
+    let id = named(call.argument(), "Missing service ID")?;
+    ask(call, AgentRequest::DeregisterService { id }).await
+}
+
+pub(crate) async fn deregister_check(call: &mut Call<'_>) -> Outcome {
+    let id = named(call.argument(), "Missing check ID")?;
+    ask(call, AgentRequest::DeregisterCheck { id }).await
+}
+
+pub(crate) async fn maintain_service(call: &mut Call<'_>) -> Outcome {
+    let id = named(call.argument(), "Missing service ID")?;
+    let (on, reason) = maintenance(call)?;
+    let token = call.presented_token().to_owned();
+    let request = AgentRequest::MaintainService {
+        id,
+        on,
+        reason,
+        token,
     };
-    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
-        return Ok(reply);
-    }
-    let (verb, id) = argument.split_once('/').unwrap_or((argument, ""));
-    let id = id.to_owned();
-    match (name, verb) {
-        ("service", "register") => register_service(call).await,
-        ("service", "deregister") => {
-            required(&id, "Missing service ID")?;
-            ask(call, AgentRequest::DeregisterService { id }).await
-        }
-        ("service", "maintenance") => {
-            required(&id, "Missing service ID")?;
-            let (on, reason) = maintenance(&call)?;
-            let token = call.presented_token().to_owned();
-            let request = AgentRequest::MaintainService {
-                id,
-                on,
-                reason,
-                token,
-            };
-            register(call, request).await
-        }
-        ("service", _) => service(call, argument).await,
-        ("maintenance", _) => {
-            let (on, reason) = maintenance(&call)?;
-            let token = call.presented_token().to_owned();
-            register(call, AgentRequest::MaintainNode { on, reason, token }).await
-        }
-        ("check", "register") => register_check(call).await,
-        ("check", "deregister") => {
-            required(&id, "Missing check ID")?;
-            ask(call, AgentRequest::DeregisterCheck { id }).await
-        }
-        ("check", verb) => update_check(call, verb, id).await,
-        ("health", _) => health(call, &id).await,
-        ("services", _) => {
-            listing(
-                call,
-                |filter| AgentRequest::Services { filter },
-                &shapes::SERVICE,
-            )
-            .await
-        }
-        ("checks", _) => {
-            listing(
-                call,
-                |filter| AgentRequest::Checks { filter },
-                &shapes::CHECK,
-            )
-            .await
-        }
-        ("token", _) => set_token(call, argument).await,
-        ("join", _) => membership::join(call, argument).await,
-        ("leave", _) => membership::leave(call).await,
-        ("force-leave", _) => membership::force_leave(call, argument).await,
-        ("metrics", "stream") => metrics::streamed(call),
-        ("connect", _) => ca_roots(call).await,
-        ("monitor", _) => monitor::answer(call).await,
-        _ => own(call, name).await,
-    }
+    register(call, request).await
+}
+
+pub(crate) async fn maintain_node(call: &mut Call<'_>) -> Outcome {
+    let (on, reason) = maintenance(call)?;
+    let token = call.presented_token().to_owned();
+    register(call, AgentRequest::MaintainNode { on, reason, token }).await
+}
+
+pub(crate) async fn services(call: &mut Call<'_>) -> Outcome {
+    let request = |filter| AgentRequest::Services { filter };
+    listing(call, request, &shapes::SERVICE).await
+}
+
+pub(crate) async fn checks(call: &mut Call<'_>) -> Outcome {
+    let request = |filter| AgentRequest::Checks { filter };
+    listing(call, request, &shapes::CHECK).await
 }
 
 /// The CA of `auto_encrypt`, by which applications verify a client agent's HTTPS port.
-async fn ca_roots<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn ca_roots(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let Some(certificate) = call.context.gateway.auto_encrypt_authority().await else {
         let path = "/v1/agent/connect/ca/roots";
@@ -134,22 +94,17 @@ async fn ca_roots<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     Ok(Reply::json(Content::Whole(document)).index(1))
 }
 
-fn required(id: &str, missing: &'static str) -> Result<(), HttpError> {
-    match id {
-        "" => Err(HttpError::bad(missing)),
-        _ => Ok(()),
-    }
-}
-
 /// Sends a request to the agent, and responds with its reply.
-async fn ask<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outcome<G> {
+async fn ask(call: &Call<'_>, request: AgentRequest) -> Outcome {
     call.acquire(false)?;
     let reply = call.context.gateway.agent(request).await;
-    replied(&call, reply)
+    replied(call, reply)
 }
 
 /// Reloads the configuration, with a warning if a change waits for a restart.
-pub(crate) async fn reload<G: Gateway>(gateway: &G) -> Outcome<G> {
+pub(crate) async fn reload(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let gateway = &call.context.gateway;
     let changes = gateway.reload().await.map_err(HttpError::internal)?;
     let reply = Reply::new(StatusCode::OK, Content::Empty);
     if changes.restart.is_empty() {
@@ -162,7 +117,7 @@ pub(crate) async fn reload<G: Gateway>(gateway: &G) -> Outcome<G> {
 }
 
 /// As [`ask`], with a warning if the servers keep this agent's registrations out of the catalog.
-async fn register<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outcome<G> {
+async fn register(call: &Call<'_>, request: AgentRequest) -> Outcome {
     let gateway = &call.context.gateway;
     let reply = ask(call, request).await?;
     let Standing::Forbidden(why) = gateway.standing() else {
@@ -173,7 +128,7 @@ async fn register<G: Gateway>(call: Call<'_, G>, request: AgentRequest) -> Outco
     Ok(reply.header(X_CURIA_WARNING, warning))
 }
 
-fn replied<G: Gateway>(call: &Call<'_, G>, reply: AgentReply) -> Outcome<G> {
+fn replied(call: &Call<'_>, reply: AgentReply) -> Outcome {
     match reply {
         AgentReply::Done => Ok(Reply::new(StatusCode::OK, Content::Empty)),
         AgentReply::Document {
@@ -227,7 +182,7 @@ fn invalid(error: &AgentError) -> HttpError {
     HttpError::bad(error.to_string())
 }
 
-async fn register_service<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn register_service(call: &mut Call<'_>) -> Outcome {
     let body = call.body().await?;
     let mut definition = ServiceDefinition::from_json(&body).map_err(|error| invalid(&error))?;
     let principal = call.principal().await?;
@@ -249,7 +204,7 @@ async fn register_service<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     Ok(reply)
 }
 
-async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn register_check(call: &mut Call<'_>) -> Outcome {
     let body = call.body().await?;
     let mut definition = CheckDefinition::from_json(&body).map_err(|error| invalid(&error))?;
     let principal = call.principal().await?;
@@ -262,7 +217,8 @@ async fn register_check<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// Sets one of the agent's own tokens.
-async fn set_token<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
+pub(crate) async fn set_token(call: &mut Call<'_>) -> Outcome {
+    let name = call.argument();
     if !call.context.info.has_acls() {
         return Err(HttpError::acl_disabled());
     }
@@ -307,13 +263,15 @@ pub(crate) fn secret_in(update: &Value) -> Result<Secret, HttpError> {
     Ok(Secret::new(secret.to_owned()))
 }
 
-async fn update_check<G: Gateway>(mut call: Call<'_, G>, verb: &str, id: String) -> Outcome<G> {
-    required(&id, "Missing check ID")?;
-    let (status, output) = match verb {
-        "pass" => (Status::Passing, note(&call)),
-        "warn" => (Status::Warning, note(&call)),
-        "fail" => (Status::Critical, note(&call)),
-        _ => status_in(&call.json().await?)?,
+/// Sets a check's status: to that of its route with `?note=` as the output, or else to that in the body.
+pub(crate) async fn update_check(call: &mut Call<'_>, status: Option<Status>) -> Outcome {
+    let id = named(call.argument(), "Missing check ID")?;
+    let (status, output) = match status {
+        Some(status) => (
+            status,
+            call.params.get("note").unwrap_or_default().to_owned(),
+        ),
+        None => status_in(&call.json().await?)?,
     };
     ask(call, AgentRequest::UpdateCheck { id, status, output }).await
 }
@@ -333,11 +291,7 @@ pub(crate) fn status_in(update: &Value) -> Result<(Status, String), HttpError> {
     Ok((status, text("Output")))
 }
 
-fn note<G: Gateway>(call: &Call<'_, G>) -> String {
-    call.params.get("note").unwrap_or_default().to_owned()
-}
-
-fn maintenance<G: Gateway>(call: &Call<'_, G>) -> Result<(bool, String), HttpError> {
+fn maintenance(call: &Call<'_>) -> Result<(bool, String), HttpError> {
     let Some(enable) = call.params.get("enable") else {
         return Err(HttpError::bad("Missing value for enable"));
     };
@@ -354,27 +308,33 @@ fn maintenance<G: Gateway>(call: &Call<'_, G>) -> Result<(bool, String), HttpErr
 }
 
 /// One service. With `?hash=` it blocks until the hash changes or the client disconnects.
-async fn service<G: Gateway>(call: Call<'_, G>, id: &str) -> Outcome<G> {
-    required(id, "Missing service ID")?;
+pub(crate) async fn service(call: &mut Call<'_>) -> Outcome {
+    let id = call.argument();
+    if id.starts_with("register/")
+        && let Some(reply) = call.refuse_other_methods(&[Method::PUT])
+    {
+        return Ok(reply);
+    }
+    let id = named(id, "Missing service ID")?;
     let hash = call.params.get("hash").unwrap_or_default().to_owned();
     let wait_ms = call.params.wait_ms()?;
     call.acquire(!hash.is_empty())?;
     let ask = |hash: String| {
-        let id = id.to_owned();
+        let id = id.clone();
         let request = AgentRequest::Service { id, hash, wait_ms };
         call.context.gateway.agent(request)
     };
     let reply = match hash.is_empty() {
         true => ask(hash).await,
-        false => while_connected(&call, ask(hash), || ask(String::new())).await,
+        false => while_connected(call, ask(hash), || ask(String::new())).await,
     };
-    replied(&call, reply)
+    replied(call, reply)
 }
 
 /// Waits until the client closes its sending side, then calls `at_once`: a half-closed client may still read the
 /// response.
-async fn while_connected<G: Gateway, F: Future<Output = AgentReply>>(
-    call: &Call<'_, G>,
+async fn while_connected<F: Future<Output = AgentReply>>(
+    call: &Call<'_>,
     waiting: F,
     at_once: impl FnOnce() -> F,
 ) -> AgentReply {
@@ -389,41 +349,25 @@ async fn while_connected<G: Gateway, F: Future<Output = AgentReply>>(
     }
 }
 
-/// `/v1/event/…`: user events.
-pub(crate) async fn event<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let (verb, name) = rest.split_once('/').unwrap_or((rest, ""));
-    let allowed = match verb {
-        "fire" => Method::PUT,
-        "list" => Method::GET,
-        _ => return call.unknown(),
-    };
-    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
-        return Ok(reply);
-    }
-    match verb {
-        "fire" => {
-            let name = name.to_owned();
-            let payload = call.payload().await?;
-            let filters = ["node", "service", "tag"].map(|by| call.params.get(by).unwrap_or(""));
-            let event = UserEvent::new(random_uuid().to_string(), &name, &payload, filters);
-            let event = event.map_err(HttpError::bad)?;
-            let document = event.encode();
-            let event = Box::new(event);
-            match call
-                .context
-                .gateway
-                .agent(AgentRequest::Fire { event })
-                .await
-            {
-                AgentReply::Done => Ok(Reply::json(Content::Whole(call.styled(document.into())))),
-                reply => replied(&call, reply),
-            }
-        }
-        _ => events(call).await,
+pub(crate) async fn fire_event(call: &mut Call<'_>) -> Outcome {
+    let payload = call.payload().await?;
+    let filters = ["node", "service", "tag"].map(|by| call.params.get(by).unwrap_or(""));
+    let event = UserEvent::new(
+        random_uuid().to_string(),
+        call.argument(),
+        &payload,
+        filters,
+    );
+    let event = Box::new(event.map_err(HttpError::bad)?);
+    let document = event.encode();
+    let gateway = &call.context.gateway;
+    match gateway.agent(AgentRequest::Fire { event }).await {
+        AgentReply::Done => Ok(Reply::json(Content::Whole(call.styled(document.into())))),
+        reply => replied(call, reply),
     }
 }
 
-async fn events<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn events(call: &mut Call<'_>) -> Outcome {
     let name = call.params.get("name").unwrap_or_default().to_owned();
     let wait_ms = call.params.wait_ms()?;
     // Event indexes are not Raft indexes, so any number is valid.
@@ -440,7 +384,7 @@ async fn events<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     };
     let reply = match index {
         0 => ask(0).await,
-        index => while_connected(&call, ask(index), || ask(0)).await,
+        index => while_connected(call, ask(index), || ask(0)).await,
     };
     match reply {
         AgentReply::Events { index, json } => {
@@ -455,16 +399,16 @@ async fn events<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
             }
             Ok(Reply::json(Content::Whole(call.styled(json))).index(index))
         }
-        reply => replied(&call, reply),
+        reply => replied(call, reply),
     }
 }
 
 /// The agent's services or checks by id, with `?filter=` applied.
-async fn listing<G: Gateway>(
-    mut call: Call<'_, G>,
+async fn listing(
+    call: &mut Call<'_>,
     request: fn(String) -> AgentRequest,
     shape: &Shape,
-) -> Outcome<G> {
+) -> Outcome {
     let text = call.params.get("filter").unwrap_or_default().to_owned();
     let filter = Filter::parse(&text, shape)?;
     call.acquire(false)?;
@@ -475,7 +419,7 @@ async fn listing<G: Gateway>(
     let request = request(if sees_all { text } else { String::new() });
     let json = match call.context.gateway.agent(request).await {
         AgentReply::Listing(json) => json,
-        reply => return replied(&call, reply),
+        reply => return replied(call, reply),
     };
     let seen = call.acl_filtered(false, json.into(), None).await?;
     let mut json = seen.whole().await?;
@@ -500,38 +444,35 @@ fn filtered(json: &[u8], filter: &Filter) -> Bytes {
 }
 
 /// Whether the client wants plain text instead of JSON. The header has precedence, as in Consul.
-fn wants_text<G: Gateway>(call: &Call<'_, G>) -> bool {
+fn wants_text(call: &Call<'_>) -> bool {
     let accept = call.parts.headers.get(http::header::ACCEPT);
     accept.is_some_and(|accept| accept.as_bytes().starts_with(b"text/plain"))
         || call.params.get("format") == Some("text")
 }
 
-async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let (by, what) = rest.split_once('/').unwrap_or((rest, ""));
-    let what = what.to_owned();
-    let request = match by {
-        "id" => {
-            required(&what, "Missing serviceID")?;
-            AgentRequest::HealthOf { id: what }
-        }
-        "name" => {
-            required(&what, "Missing service Name")?;
-            AgentRequest::HealthNamed { name: what }
-        }
-        _ => return call.unknown(),
-    };
+pub(crate) async fn health_by_id(call: &mut Call<'_>) -> Outcome {
+    let id = named(call.argument(), "Missing serviceID")?;
+    health(call, AgentRequest::HealthOf { id }).await
+}
+
+pub(crate) async fn health_by_name(call: &mut Call<'_>) -> Outcome {
+    let name = named(call.argument(), "Missing service Name")?;
+    health(call, AgentRequest::HealthNamed { name }).await
+}
+
+async fn health(call: &Call<'_>, request: AgentRequest) -> Outcome {
     call.acquire(false)?;
     let reply = call.context.gateway.agent(request).await;
     let AgentReply::Document { status, word, .. } = &reply else {
-        return replied(&call, reply);
+        return replied(call, reply);
     };
     let reason = HeaderValue::try_from(word.as_str());
-    let reply = match wants_text(&call) {
+    let reply = match wants_text(call) {
         true => {
             let status = StatusCode::from_u16(*status).unwrap_or_default();
             Reply::refusal(HttpError::new(status, word.clone()))
         }
-        false => replied(&call, reply)?,
+        false => replied(call, reply)?,
     };
     Ok(match reason {
         Ok(reason) => reply.header(X_CONSUL_REASON, reason),
@@ -540,52 +481,56 @@ async fn health<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
     })
 }
 
-/// The endpoints that describe this agent.
-async fn own<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
+/// `/v1/agent/self`.
+pub(crate) async fn describe(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let context = call.context;
-    let style = context.style(call.params.pretty);
-    let document = match name {
-        "self" => {
-            let counts = context.gateway.agent(AgentRequest::Counts).await;
-            let counts = match &counts {
-                AgentReply::Document { json, .. } => serde_json::from_slice(json).ok(),
-                _ => None,
-            };
-            let mut counts: info::Counts = counts.unwrap_or_default();
-            counts.known_servers = context.gateway.contacts().known_servers;
-            let metrics = context.gateway.metrics();
-            let last_contact_ms = metrics.get("curia.raft.last_contact_ms");
-            let last_contact_ms = last_contact_ms.copied().unwrap_or_default();
-            let status = context.gateway.status();
-            let peer_set = context.gateway.peer_set();
-            let mut current = context.info.clone();
-            current.node_meta = context.node_meta.borrow().clone();
-            current.telemetry = context.telemetry.borrow().clone();
-            info::this(
-                &current,
-                &status,
-                &peer_set,
-                &counts,
-                context.datacenters().len(),
-                last_contact_ms,
-                style,
-            )
-        }
-        "members" => {
-            let filter = call.params.get("filter").unwrap_or_default();
-            let filter = Filter::parse(filter, &shapes::MEMBER)?;
-            let wan = call.params.get("wan").is_some() && !call.params.denies("wan");
-            let principal = call.principal().await?;
-            let (text, is_filtered) = members::list(context, wan, filter, principal.clone()).await;
-            call.acl_filtered
-                .set(Some(is_filtered && principal.reports_filtering()));
-            return Ok(Reply::json(call.content(text).await?));
-        }
-        "version" => info::version(&context.info, style),
-        "host" => info::host(&context.info, style),
-        "metrics" => return metrics::answer(&call),
-        _ => return call.unknown(),
+    let counts = context.gateway.agent(AgentRequest::Counts).await;
+    let counts = match &counts {
+        AgentReply::Document { json, .. } => serde_json::from_slice(json).ok(),
+        _ => None,
     };
+    let mut counts: info::Counts = counts.unwrap_or_default();
+    counts.known_servers = context.gateway.contacts().known_servers;
+    let metrics = context.gateway.metrics();
+    let last_contact_ms = metrics.get("curia.raft.last_contact_ms");
+    let last_contact_ms = last_contact_ms.copied().unwrap_or_default();
+    let status = context.gateway.status();
+    let peer_set = context.gateway.peer_set();
+    let mut current = context.info.clone();
+    current.node_meta = context.node_meta.borrow().clone();
+    current.telemetry = context.telemetry.borrow().clone();
+    let document = info::this(
+        &current,
+        &status,
+        &peer_set,
+        &counts,
+        context.datacenters().len(),
+        last_contact_ms,
+        context.style(call.params.pretty),
+    );
+    Ok(Reply::json(Content::Whole(document)))
+}
+
+pub(crate) async fn list_members(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let filter = call.params.get("filter").unwrap_or_default();
+    let filter = Filter::parse(filter, &shapes::MEMBER)?;
+    let wan = call.params.get("wan").is_some() && !call.params.denies("wan");
+    let principal = call.principal().await?;
+    let (text, is_filtered) = members::list(call.context, wan, filter, principal.clone()).await;
+    (call.acl_filtered).set(Some(is_filtered && principal.reports_filtering()));
+    Ok(Reply::json(call.content(text).await?))
+}
+
+pub(crate) async fn version(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let document = info::version(&call.context.info, call.context.style(call.params.pretty));
+    Ok(Reply::json(Content::Whole(document)))
+}
+
+pub(crate) async fn host(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
+    let document = info::host(&call.context.info, call.context.style(call.params.pretty));
     Ok(Reply::json(Content::Whole(document)))
 }

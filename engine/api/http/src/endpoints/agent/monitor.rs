@@ -5,7 +5,7 @@
 //! reads too slowly are dropped and counted (see [`curia_runtime::monitor`]): logging never waits for a
 //! client. When the server stops, the last lines are sent and the response ends cleanly.
 
-use curia_gateway::Gateway;
+use curia_gateway::dynamic::DynGateway;
 use curia_runtime::monitor::{Form, Monitor, parse_level};
 use futures_lite::stream;
 use log::LevelFilter;
@@ -18,12 +18,12 @@ use crate::{
 };
 
 /// The state of a log stream.
-struct Lines<G> {
+struct Lines {
     monitor: Monitor,
-    lifeline: Lifeline<G>,
+    lifeline: Lifeline<DynGateway>,
 }
 
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     let level = match call.params.get("loglevel") {
         None | Some("") => LevelFilter::Info,
         Some(text) => {

@@ -15,14 +15,14 @@ use std::{
 use curia_config::options::{StatsdSink, TelemetryOptions};
 use curia_gateway::{
     Gateway,
-    metrics::{COUNTED, Figures, timers},
+    metrics::{COUNTED, Figures},
 };
 use curia_runtime::{
     log_throttle::LogThrottle, resolve::resolve, timer::sleep, worker_thread::WorkerThread,
 };
 
 use super::metrics::{Names, Source};
-use crate::HttpService;
+use crate::{HttpService, endpoints::routes::timers};
 
 /// Longest packet, bytes. A longer line is left out.
 const PACKET_BYTES_MAX: usize = 1400;
@@ -51,7 +51,7 @@ impl<G: Gateway> HttpService<G> {
             if sent.replace(last.begun) == Some(last.begun) {
                 continue;
             }
-            let source = Source::of(&context);
+            let source = Source::of(context.erased());
             let all = Arc::new((source.gauges(), last.figures, source.telemetry));
             for sink in all.2.sinks.clone() {
                 let (address, all) = (sink.address.clone(), Arc::clone(&all));

@@ -15,7 +15,7 @@ use crate::{
     response::reply::{Content, Reply},
 };
 
-pub(super) async fn health<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn health(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let server = call.context.gateway.server()?;
     let result = server.operate(Operation::State).await;
@@ -32,10 +32,10 @@ pub(super) async fn health<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
         "FailureTolerance": state.failure_tolerance,
         "Servers": state.servers.iter().map(row).collect::<Vec<_>>(),
     });
-    verdict(&call, state.healthy, &document)
+    verdict(call, state.healthy, &document)
 }
 
-pub(super) async fn may_stop<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn may_stop(call: &mut Call<'_>) -> Outcome {
     let given = |name| call.params.get(name).filter(|value| !value.is_empty());
     let selector = match (given("node"), given("id")) {
         (Some(name), None) => Selector::Name(name.to_owned()),
@@ -52,10 +52,10 @@ pub(super) async fn may_stop<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     let result = server.operate(Operation::MayStop(selector)).await;
     let StopVerdict { name, safe, reason } = parse(&result.map_err(operation_error)?)?;
     let document = json!({ "Node": name, "Safe": safe, "Reason": reason });
-    verdict(&call, safe, &document)
+    verdict(call, safe, &document)
 }
 
-fn verdict<G: Gateway>(call: &Call<'_, G>, is_good: bool, document: &Value) -> Outcome<G> {
+fn verdict(call: &Call<'_>, is_good: bool, document: &Value) -> Outcome {
     let mut reply = Reply::json(Content::Whole(call.styled(document.to_string().into())));
     if !is_good {
         reply.status = StatusCode::TOO_MANY_REQUESTS;

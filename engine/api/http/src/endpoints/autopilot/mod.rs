@@ -1,13 +1,12 @@
-//! `/v1/operator/autopilot/…`: the routes, and autopilot's configuration.
+//! `/v1/operator/autopilot/…`: autopilot's configuration, health and state.
 //!
 //! The cluster stores the configuration. Until it is first changed, the values come from the configuration
 //! file of the server that receives the request.
 
-mod health;
-mod state;
+pub(crate) mod health;
+pub(crate) mod state;
 
 use curia_fsm::{autopilot::AutopilotRequest, records::RecordOp};
-use curia_gateway::Gateway;
 use curia_query::RecordQuery;
 use curia_state::records::AutopilotConfig;
 use curia_syntax::{
@@ -25,18 +24,14 @@ use crate::{
     response::reply::{Content, Reply},
 };
 
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    match (rest, &call.parts.method) {
-        ("configuration", &Method::GET) => configuration(call).await,
-        ("configuration", &Method::PUT) => configure(call).await,
-        ("health", &Method::GET) => health::health(call).await,
-        ("may-stop", &Method::GET) => health::may_stop(call).await,
-        ("state", &Method::GET) => state::answer(call).await,
-        _ => call.unknown(),
+pub(crate) async fn get_or_set(call: &mut Call<'_>) -> Outcome {
+    match call.parts.method {
+        Method::PUT => configure(call).await,
+        _ => configuration(call).await,
     }
 }
 
-async fn held<G: Gateway>(call: &mut Call<'_, G>) -> Result<AutopilotConfig, HttpError> {
+async fn held(call: &mut Call<'_>) -> Result<AutopilotConfig, HttpError> {
     let asked = ReadOptions::parse(&call.params)?.at_once();
     let (_, document) = call.ask(asked, RecordQuery::Autopilot).await?;
     let held: Option<AutopilotConfig> = serde_json::from_slice(&document)
@@ -44,8 +39,8 @@ async fn held<G: Gateway>(call: &mut Call<'_, G>) -> Result<AutopilotConfig, Htt
     Ok(held.unwrap_or_else(|| call.context.info.autopilot.config()))
 }
 
-async fn configuration<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
-    let config = held(&mut call).await?;
+async fn configuration(call: &mut Call<'_>) -> Outcome {
+    let config = held(call).await?;
     let duration = |ns: u64| print_duration(i64::try_from(ns).unwrap_or(i64::MAX));
     let document = json!({
         "CleanupDeadServers": config.cleanup_dead_servers,
@@ -127,7 +122,7 @@ fn duration_ns(given: &Value) -> Result<u64, String> {
     u64::try_from(ns).map_err(|_| format!("{} is negative", print_duration(ns)))
 }
 
-async fn configure<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+async fn configure(call: &mut Call<'_>) -> Outcome {
     let cas = call.params.cas.as_deref().map(parse_uint).transpose();
     let cas = cas.map_err(|error| HttpError::bad(format!("Error parsing cas value: {error}")))?;
     let config = AutopilotConfig {

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The status is 200 also for an unhealthy cluster: Consul's clients read the document only then.
-pub(super) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let server = call.context.gateway.server()?;
     let result = server.operate(Operation::State).await;

@@ -97,7 +97,7 @@ pub(crate) async fn answer<G: Gateway>(
             let put = parse_put(&key, &params)?;
             let limit = BodyLimit::of_value(&context.limits());
             request.acquire_for_body(body, limit)?;
-            let principal = context.principal(parts, &params).await?;
+            let principal = request.resolve_token(&params).await?;
             auth::must_change(&principal, KvVerb::Set, &key)?;
             let value = request.read_permitted_body(body, limit).await?;
             let written = write(context, &key, &put, &value).await?;
@@ -106,7 +106,7 @@ pub(crate) async fn answer<G: Gateway>(
         }
         Method::DELETE => {
             request.acquire(false)?;
-            let principal = context.principal(parts, &params).await?;
+            let principal = request.resolve_token(&params).await?;
             let delete = parse_delete(&key, &params)?;
             auth::must_change(&principal, delete.verb, &key)?;
             let written = match delete.verb {
@@ -134,7 +134,7 @@ async fn get<G: Gateway>(
     params: &Params<'_>,
     asked: ReadOptions,
 ) -> Outcome<G> {
-    let (context, parts) = (request.context, request.parts);
+    let context = request.context;
     let page = Page::parse(params)?;
     let many = params.keys || params.recurse || page.is_range();
     check_key(&key, many)?;
@@ -159,7 +159,7 @@ async fn get<G: Gateway>(
     let mut answer = reads::read(&context.gateway, request.connection, options, &body).await?;
     if context.acl_resolver.is_enabled() && asked.waits() {
         // Permissions may have changed during the wait.
-        principal = context.principal(parts, params).await?;
+        principal = request.resolve_token(params).await?;
         must_read(context, &principal, named_key(&body), many)?;
         hides = many && !principal.may_read_prefix(named_key(&body));
         if hides && auth::list_all(&mut body) {
@@ -278,12 +278,12 @@ async fn watch<G: Gateway>(
     params: &Params<'_>,
     begin: Begin,
 ) -> Outcome<G> {
-    let (context, parts) = (request.context, request.parts);
+    let context = request.context;
     let many = !watch::is_exact(params);
     check_key(&prefix, many)?;
     let principal = request.caller(params).await?;
     must_read(context, &principal, &prefix, many)?;
-    let rights = context.rights(parts, params);
+    let rights = request.rights(params);
     watch::watch(
         context,
         request.connection,

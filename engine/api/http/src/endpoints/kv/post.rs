@@ -164,7 +164,7 @@ pub(crate) async fn answer<G: Gateway>(
     let op = parse(write, &key, &params)?;
     let limit = BodyLimit::of_value(&context.limits());
     request.acquire_for_body(body, limit)?;
-    let principal = context.principal(parts, &params).await?;
+    let principal = request.resolve_token(&params).await?;
     // Write access includes read access, so the result needs no filter.
     auth::check_key(&principal, op.verb, &key).map_err(forbidden)?;
     let value = request.read_permitted_body(body, limit).await?;

@@ -18,7 +18,6 @@ use crate::{
     handler::context::Context,
     request::{
         params::{self, Freshness, Params},
-        path::Route,
         reads,
     },
     response::{
@@ -46,14 +45,7 @@ const PARAMETERS: [&str; 9] = [
 pub(crate) type Found<R> = KvResult<<R as RowStream>::Batch>;
 
 /// What a request asks for, if it is a single-key request: valid, for one key of this datacenter, and with only [`PARAMETERS`].
-pub(crate) fn op_of<G: Gateway>(
-    context: &Context<G>,
-    parts: &Parts,
-    route: &Route<'_>,
-) -> Option<KvOp> {
-    let Route::Kv(key) = route else {
-        return None;
-    };
+pub(crate) fn op_of<G: Gateway>(context: &Context<G>, parts: &Parts, key: &[u8]) -> Option<KvOp> {
     let params = Params::of(parts, Some(&context.info.datacenter), params::OF_KEYS).ok()?;
     if params.dc.is_some() || !params.has_only(&PARAMETERS) {
         return None;

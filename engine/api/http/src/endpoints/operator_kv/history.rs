@@ -2,7 +2,6 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use curia_acl::{Access, Resource};
-use curia_gateway::Gateway;
 use curia_query::keys::{
     KeysQuery,
     history::{
@@ -102,7 +101,8 @@ impl From<Earlier> for State {
     }
 }
 
-pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
     let key = call.params.bytes("key");
     check_key(&key, false)?;
     let limit = parse_limit(&call.params, 1..=PAGE_CHANGES_MAX)?.unwrap_or(PAGE_CHANGES_DEFAULT);
@@ -110,7 +110,7 @@ pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     let principal = call.principal().await?;
     must_read(call.context, &principal, &key, false)?;
 
-    let mut reader = Reader::new(&call)?;
+    let mut reader = Reader::new(call)?;
     let (changes, end) = read_page(&mut reader, &key, from, limit).await?;
     let shown = |change: KeyChange| {
         let mut prefix = change.prefix_bytes.and_then(|bytes| key.get(..bytes));
@@ -134,8 +134,8 @@ pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// Takes steps until the history ends or a change does not fit. So `Next` is never the position of another key's change.
-async fn read_page<G: Gateway>(
-    reader: &mut Reader<'_, '_, G>,
+async fn read_page(
+    reader: &mut Reader<'_, '_>,
     key: &[u8],
     mut from: Option<ChangePosition>,
     limit: usize,

@@ -1,12 +1,12 @@
 //! `/v1/operator/kv/`: the history of a key, and the usage of a prefix.
 
-mod history;
-mod usage;
+pub(crate) mod history;
+pub(crate) mod usage;
 
 use std::ops::RangeInclusive;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use curia_gateway::{AnswerBody, Gateway, ServerRequests};
+use curia_gateway::{AnswerBody, ClusterView, Gateway, ServerRequests, dynamic::DynRows};
 use curia_query::keys::{self, KeysQuery};
 use curia_syntax::go_compat::quote;
 use serde::{Serialize, de::DeserializeOwned};
@@ -14,19 +14,10 @@ use wire::ShardId;
 
 use crate::{
     error::HttpError,
-    handler::call::{Call, Outcome},
+    handler::call::Call,
     request::params::{Freshness, Params},
     response::reply::{Content, Meta, Reply},
 };
-
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    call.acquire(false)?;
-    match rest {
-        "history" => history::answer(call).await,
-        "usage" => usage::answer(call).await,
-        _ => call.unknown(),
-    }
-}
 
 fn parse_limit(
     params: &Params<'_>,
@@ -47,15 +38,15 @@ fn parse_limit(
 }
 
 /// The reads of one request.
-struct Reader<'r, 'c, G: Gateway> {
-    call: &'r Call<'c, G>,
+struct Reader<'r, 'c> {
+    call: &'r Call<'c>,
     freshness: Freshness,
     /// Of all results so far.
     meta: Meta,
 }
 
-impl<'r, 'c, G: Gateway> Reader<'r, 'c, G> {
-    fn new(call: &'r Call<'c, G>) -> Result<Self, HttpError> {
+impl<'r, 'c> Reader<'r, 'c> {
+    fn new(call: &'r Call<'c>) -> Result<Self, HttpError> {
         Ok(Self {
             call,
             freshness: call.params.freshness()?,
@@ -96,7 +87,7 @@ impl<'r, 'c, G: Gateway> Reader<'r, 'c, G> {
         self.call.context.gateway.info().placement()
     }
 
-    fn reply(self, document: &impl Serialize) -> Reply<G::Rows> {
+    fn reply(self, document: &impl Serialize) -> Reply<DynRows> {
         let text = self.call.styled(curia_query::json(document).into());
         Reply::json(Content::Whole(text)).meta(self.meta)
     }

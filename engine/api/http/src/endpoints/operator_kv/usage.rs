@@ -1,6 +1,5 @@
 //! `/v1/operator/kv/usage`: the keys and memory of the largest folders below a prefix.
 
-use curia_gateway::Gateway;
 use curia_query::keys::{
     KeysQuery,
     usage::{FOLDERS_MAX, FoldersQuery, Size, Usage},
@@ -40,7 +39,8 @@ struct Document {
     direct: Size,
 }
 
-pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
+    call.acquire(false)?;
     let prefix = call.params.bytes("prefix");
     check_key(&prefix, true)?;
     let limit = parse_limit(&call.params, 0..=FOLDERS_MAX)?.unwrap_or(FOLDERS_MAX);
@@ -51,7 +51,7 @@ pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     call.acl_filtered
         .set(Some(hides && principal.reports_filtering()));
 
-    let mut reader = Reader::new(&call)?;
+    let mut reader = Reader::new(call)?;
     let mut usage = loop {
         let placement = reader.placement();
         // A folder that a depth divides may be small in each shard, and the largest in all.

@@ -13,7 +13,7 @@ use curia_fsm::{
     queries::{QueryRequest, QueryVerb},
     records::RecordOp,
 };
-use curia_gateway::{Gateway, json_stream::JsonStream};
+use curia_gateway::{dynamic::DynGateway, json_stream::JsonStream};
 use curia_io::random::random_uuid;
 use curia_query::{
     PreparedQueryRead,
@@ -47,27 +47,37 @@ const APPLY_FAILED: &str = "raft apply failed: ";
 /// Prefix of the error for a malformed id in a command.
 const LOOKUP_FAILED: &str = "Prepared Query lookup failed: ";
 
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let asked = [("/execute", true), ("/explain", false)]
-        .into_iter()
-        .find_map(|(end, executes)| Some((rest.strip_suffix(end)?, executes)));
-    let allowed: &[Method] = match (asked, rest) {
-        (Some(_), _) => &[Method::GET],
-        (None, "") => &[Method::GET, Method::POST],
-        (None, _) => &[Method::GET, Method::PUT, Method::DELETE],
-    };
-    if let Some(reply) = call.refuse_other_methods(allowed) {
+pub(crate) async fn list_or_create(call: &mut Call<'_>) -> Outcome {
+    match call.parts.method {
+        Method::POST => create(call).await,
+        _ => list(call).await,
+    }
+}
+
+pub(crate) async fn by_id(call: &mut Call<'_>) -> Outcome {
+    let id = call.argument();
+    // A name with a slash in it matches only this route.
+    let (executed, explained) = (id.strip_suffix("/execute"), id.strip_suffix("/explain"));
+    if executed.or(explained).is_some()
+        && let Some(reply) = call.refuse_other_methods(&[Method::GET])
+    {
         return Ok(reply);
     }
-    match (asked, &call.parts.method) {
-        (Some((asked, true)), _) => execute(call, asked).await,
-        (Some((asked, false)), _) => explain(call, asked).await,
-        (None, &Method::POST) => create(call).await,
-        (None, &Method::PUT) => update(call, rest).await,
-        (None, &Method::DELETE) => delete(call, rest).await,
-        (None, _) if rest.is_empty() => list(call).await,
-        (None, _) => get(call, rest).await,
+    match (executed, explained, &call.parts.method) {
+        (Some(name), ..) => execute_named(call, name).await,
+        (_, Some(name), _) => explain_named(call, name).await,
+        (.., &Method::PUT) => update(call, id).await,
+        (.., &Method::DELETE) => delete(call, id).await,
+        _ => get(call, id).await,
     }
+}
+
+pub(crate) async fn execute(call: &mut Call<'_>) -> Outcome {
+    execute_named(call, call.argument()).await
+}
+
+pub(crate) async fn explain(call: &mut Call<'_>) -> Outcome {
+    explain_named(call, call.argument()).await
 }
 
 fn not_found() -> HttpError {
@@ -85,7 +95,7 @@ fn check_id(id: &str, said: &str) -> Result<(), HttpError> {
 
 // ---------------------------------------------------------------------------------- commands
 
-async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+async fn create(call: &mut Call<'_>) -> Outcome {
     let body = call.body().await?;
     let mut query = wanted_query(&body)?;
     if !query.id.is_empty() {
@@ -95,13 +105,13 @@ async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
     }
     request::check(&query)?;
     query.id = random_uuid().to_string();
-    let index = write(&mut call, QueryVerb::Create, &query).await?;
+    let index = write(call, QueryVerb::Create, &query).await?;
     let document = serde_json::json!({ "ID": query.id }).to_string();
     let reply = Reply::json(Content::Whole(call.styled(document.into())));
     Ok(reply.index(index))
 }
 
-async fn update<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+async fn update(call: &mut Call<'_>, id: &str) -> Outcome {
     let body = call.body().await?;
     let mut query = match body.is_empty() {
         true => Definition::default(),
@@ -111,26 +121,22 @@ async fn update<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
     // The id in the path has precedence, as in Consul.
     id.clone_into(&mut query.id);
     request::check(&query)?;
-    let index = write(&mut call, QueryVerb::Update, &query).await?;
+    let index = write(call, QueryVerb::Update, &query).await?;
     Ok(Reply::new(StatusCode::OK, Content::Empty).index(index))
 }
 
-async fn delete<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+async fn delete(call: &mut Call<'_>, id: &str) -> Outcome {
     check_id(id, LOOKUP_FAILED)?;
     let query = Definition {
         id: id.to_owned(),
         ..Definition::default()
     };
-    let index = write(&mut call, QueryVerb::Delete, &query).await?;
+    let index = write(call, QueryVerb::Delete, &query).await?;
     Ok(Reply::new(StatusCode::OK, Content::Empty).index(index))
 }
 
 /// Commits a command, and returns its index.
-async fn write<G: Gateway>(
-    call: &mut Call<'_, G>,
-    op: QueryVerb,
-    query: &Definition,
-) -> Result<u64, HttpError> {
+async fn write(call: &mut Call<'_>, op: QueryVerb, query: &Definition) -> Result<u64, HttpError> {
     let (id, query) = (query.id.clone(), query.record());
     let request = RecordOp::PreparedQuery(QueryRequest { op, query });
     match call.apply(&request).await? {
@@ -144,7 +150,7 @@ async fn write<G: Gateway>(
 }
 
 /// Whether no query has this id. `false` if the lookup fails.
-async fn is_missing<G: Gateway>(gateway: &G, id: String) -> bool {
+async fn is_missing(gateway: &DynGateway, id: String) -> bool {
     let hide_tokens = true;
     let query = PreparedQueryRead::Get { id, hide_tokens }.into();
     let found = curia_gateway::auth::ask(gateway, ReadMode::Default, &query).await;
@@ -154,8 +160,8 @@ async fn is_missing<G: Gateway>(gateway: &G, id: String) -> bool {
 // --------------------------------------------------------------------------------- questions
 
 /// Runs a query. Also returns the caller, resolved again after any wait.
-async fn ask<G: Gateway>(
-    call: &mut Call<'_, G>,
+async fn ask(
+    call: &mut Call<'_>,
     asked: ReadOptions,
     question: impl Fn(bool) -> PreparedQueryRead,
 ) -> Result<(Meta, JsonStream, Principal), HttpError> {
@@ -172,20 +178,15 @@ async fn ask<G: Gateway>(
     Ok((meta, document, principal))
 }
 
-fn reply<G: Gateway>(
-    call: &Call<'_, G>,
-    asked: ReadOptions,
-    meta: Meta,
-    document: Bytes,
-) -> Outcome<G> {
+fn reply(call: &Call<'_>, asked: ReadOptions, meta: Meta, document: Bytes) -> Outcome {
     let reply = Reply::json(Content::Whole(call.styled(document)));
     Ok(reply.meta(meta).level(asked.mode()))
 }
 
-async fn list<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+async fn list(call: &mut Call<'_>) -> Outcome {
     let asked = ReadOptions::parse(&call.params)?;
     let question = |hide_tokens| PreparedQueryRead::List { hide_tokens };
-    let (meta, document, principal) = ask(&mut call, asked, question).await?;
+    let (meta, document, principal) = ask(call, asked, question).await?;
     let (text, filtered) = match hides_secrets(&principal) {
         true => (AclFilter::Queries.apply_acls_to_stream(&principal, document, false)).await?,
         false => (document, false),
@@ -196,22 +197,22 @@ async fn list<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
         .filtered(filtered && principal.reports_filtering()))
 }
 
-async fn get<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+async fn get(call: &mut Call<'_>, id: &str) -> Outcome {
     let mut asked = ReadOptions::parse(&call.params)?;
     check_id(id, "")?;
     // A missing or hidden query does not block, because ids are never reused.
-    if asked.waits() && one(&mut call, asked.at_once(), id).await?.1.is_none() {
+    if asked.waits() && one(call, asked.at_once(), id).await?.1.is_none() {
         asked = asked.at_once();
     }
-    match one(&mut call, asked, id).await? {
-        (meta, Some(document)) => reply(&call, asked, meta, document),
+    match one(call, asked, id).await? {
+        (meta, Some(document)) => reply(call, asked, meta, document),
         (meta, None) => Ok(Reply::refusal(not_found()).meta(meta)),
     }
 }
 
 /// The query with this id in a list, if the caller may see it; `None` if it does not exist.
-async fn one<G: Gateway>(
-    call: &mut Call<'_, G>,
+async fn one(
+    call: &mut Call<'_>,
     asked: ReadOptions,
     id: &str,
 ) -> Result<(Meta, Option<Bytes>), HttpError> {
@@ -225,14 +226,14 @@ async fn one<G: Gateway>(
     Ok((meta, (document != "null").then_some(document)))
 }
 
-async fn explain<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
+async fn explain_named(call: &mut Call<'_>, name: &str) -> Outcome {
     let asked = ReadOptions::parse(&call.params)?.at_once();
-    limit(&call)?;
+    limit(call)?;
     let question = |hide_tokens| PreparedQueryRead::Explain {
         asked: name.to_owned(),
         hide_tokens,
     };
-    let (meta, document, principal) = ask(&mut call, asked, question).await?;
+    let (meta, document, principal) = ask(call, asked, question).await?;
     let document = document.whole().await?;
     let Some(query) = found(&document)? else {
         return Ok(Reply::refusal(not_found()).meta(meta));
@@ -247,19 +248,19 @@ async fn explain<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     let document = Level::new(&meta, asked.mode())
         .filtered(false)
         .after(&shown);
-    reply(&call, asked, meta, document)
+    reply(call, asked, meta, document)
 }
 
-async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
+async fn execute_named(call: &mut Call<'_>, name: &str) -> Outcome {
     let asked = ReadOptions::parse(&call.params)?.at_once();
-    let limit = limit(&call)?;
+    let limit = limit(call)?;
     let guarded = call.context.acl_resolver.is_enabled();
     let how = Execution {
         asked: name.to_owned(),
-        connect: connect(&call)?,
-        near: near(&call),
+        connect: connect(call)?,
+        near: near(call),
         agent: call.agent_node().to_owned(),
-        ip: source_ip(&call),
+        ip: source_ip(call),
         // With ACLs the limit applies after filtering, which happens here.
         limit: if guarded { 0 } else { limit },
         // Without a random seed the order is fixed, which is acceptable.
@@ -268,7 +269,7 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
     };
     let question = PreparedQueryRead::Execute(how.clone()).into();
     let (meta, text, asked, cache) = match call.params.cached {
-        true => Box::pin(cached::ask(&mut call, asked, question)).await?,
+        true => Box::pin(cached::ask(call, asked, question)).await?,
         false => {
             let (meta, text) = call.ask_list(asked, question).await?;
             (meta, text, asked, Cache::Unasked)
@@ -294,7 +295,7 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
         }
         _ => {
             // An order that is drawn already must not be cached.
-            let version = Versioned::of(&call, &instances).filter(|_| instances.is_shuffled());
+            let version = Versioned::of(call, &instances).filter(|_| instances.is_shuffled());
             instances.tail = level.after(&instances.tail);
             (instances.into(), version)
         }
@@ -306,7 +307,7 @@ async fn execute<G: Gateway>(mut call: Call<'_, G>, name: &str) -> Outcome<G> {
 // -------------------------------------------------------------------------------- parameters
 
 /// `?limit=`; 0 for none. A negative value means none, as in Consul.
-fn limit<G: Gateway>(call: &Call<'_, G>) -> Result<u64, HttpError> {
+fn limit(call: &Call<'_>) -> Result<u64, HttpError> {
     let given = call.params.limit.as_deref().filter(|text| !text.is_empty());
     let Some(text) = given else {
         return Ok(0);
@@ -315,7 +316,7 @@ fn limit<G: Gateway>(call: &Call<'_, G>) -> Result<u64, HttpError> {
     Ok(u64::try_from(limit).unwrap_or(0))
 }
 
-fn connect<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
+fn connect(call: &Call<'_>) -> Result<bool, HttpError> {
     match call.params.get("connect").unwrap_or_default() {
         "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -326,7 +327,7 @@ fn connect<G: Gateway>(call: &Call<'_, G>) -> Result<bool, HttpError> {
     }
 }
 
-fn near<G: Gateway>(call: &Call<'_, G>) -> String {
+fn near(call: &Call<'_>) -> String {
     match call.params.get("near").unwrap_or_default() {
         "_agent" => call.agent_node().to_owned(),
         node => node.to_owned(),
@@ -334,7 +335,7 @@ fn near<G: Gateway>(call: &Call<'_, G>) -> String {
 }
 
 /// The client's address: the first in `X-Forwarded-For`, else the connection's.
-fn source_ip<G: Gateway>(call: &Call<'_, G>) -> String {
+fn source_ip(call: &Call<'_>) -> String {
     let forwarded = call.parts.headers.get("x-forwarded-for");
     let forwarded = forwarded.and_then(|value| value.to_str().ok());
     let first = forwarded.and_then(|list| list.split(',').next()?.trim().parse().ok());

@@ -1,7 +1,7 @@
 //! `/v1/session/ended`: why sessions have ended, from the records of all servers.
 
 use curia_acl::{Access, Resource};
-use curia_gateway::Gateway;
+use curia_gateway::{ClusterView, dynamic::DynGateway};
 use curia_membership::{
     ended_sessions::{Lookup, Recorded, merged},
     survey::Topic,
@@ -43,7 +43,7 @@ struct ShownEnd<'a> {
     message: String,
 }
 
-pub(super) async fn answer<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
     let principal = call.principal().await?;
     let session = parameter(&call.params, "session", SESSION_BYTES_MAX)?;
@@ -100,8 +100,8 @@ fn parameter<'p>(
 }
 
 /// The matching records of all servers, and what other shards have recorded about the same sessions.
-async fn collect<G: Gateway>(
-    gateway: &G,
+async fn collect(
+    gateway: &DynGateway,
     principal: &Principal,
     lookup: Lookup,
 ) -> Result<Reports<Vec<Recorded>>, HttpError> {

@@ -4,7 +4,7 @@
 //! whether TTL and lock-delay are in range. What depends on the state (whether the node exists and its checks
 //! pass) is decided when the command is applied.
 
-mod ended;
+pub(crate) mod ended;
 mod node_health;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -13,7 +13,7 @@ use curia_fsm::{
     records::RecordOp,
     sessions::{SessionRequest, SessionVerb},
 };
-use curia_gateway::{Gateway, auth::renewable_here};
+use curia_gateway::auth::renewable_here;
 use curia_io::random::random_uuid;
 use curia_query::SessionQuery;
 use curia_state::records::{ServiceCheck, Session, catalog::SERF_HEALTH};
@@ -21,11 +21,12 @@ use curia_syntax::{
     durations::{has_days, parse_duration, print_duration, without_days},
     go_compat::duration_error,
 };
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use wire::{Failure, texts::OUTLIVES_NODE};
 
+use super::catalog::named;
 use crate::{
     error::HttpError,
     handler::call::{Call, Outcome, decode},
@@ -40,42 +41,25 @@ const LOCK_DELAY_SECONDS_BELOW: f64 = 1000.0;
 /// Lock-delay of a session that asks for none, ns: 15 s.
 const LOCK_DELAY_NS_DEFAULT: u64 = 15 * 1_000_000_000;
 
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
-    let (name, argument) = rest.split_once('/').unwrap_or((rest, ""));
-    let allowed = match name {
-        "create" | "destroy" | "renew" => Method::PUT,
-        "ended" | "info" | "list" | "node" => Method::GET,
-        _ => return call.unknown(),
-    };
-    if let Some(reply) = call.refuse_other_methods(&[allowed]) {
-        return Ok(reply);
-    }
-    let missing = |what: &'static str| match argument {
-        "" => Err(HttpError::bad(what)),
-        given => Ok(given.to_owned()),
-    };
-    if matches!(name, "destroy" | "renew") {
-        check_id(&mut call, &missing("Missing session")?).await?;
-    }
-    match name {
-        "create" => Box::pin(create(call)).await,
-        "destroy" => Box::pin(destroy(call, argument)).await,
-        "ended" => Box::pin(ended::answer(call)).await,
-        "renew" => renew(&mut call, argument).await,
-        "info" => {
-            let id = missing("Missing session")?;
-            call.read(SessionQuery::Info { id }.into()).await
-        }
-        "node" => {
-            let node = missing("Missing node name")?;
-            call.read(SessionQuery::Node { node }.into()).await
-        }
-        _ => call.read(SessionQuery::List.into()).await,
-    }
+pub(crate) async fn info(call: &mut Call<'_>) -> Outcome {
+    let id = named(call.argument(), "Missing session")?;
+    call.read(SessionQuery::Info { id }.into()).await
+}
+
+pub(crate) async fn of_node(call: &mut Call<'_>) -> Outcome {
+    let node = named(call.argument(), "Missing node name")?;
+    call.read(SessionQuery::Node { node }.into()).await
+}
+
+pub(crate) async fn list(call: &mut Call<'_>) -> Outcome {
+    call.read(SessionQuery::List.into()).await
 }
 
 /// Refuses an id that is no UUID, unless a session has it: native clients choose their own ids.
-async fn check_id<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Result<(), HttpError> {
+async fn check_id(call: &mut Call<'_>, id: &str) -> Result<(), HttpError> {
+    if id.is_empty() {
+        return Err(HttpError::bad("Missing session"));
+    }
     let Err(why) = ids::check_uuid(id) else {
         return Ok(());
     };
@@ -105,14 +89,16 @@ fn apply_failed(failure: Failure) -> HttpError {
     HttpError::refused("apply failed: ", failure)
 }
 
-async fn destroy<G: Gateway>(mut call: Call<'_, G>, id: &str) -> Outcome<G> {
+pub(crate) async fn destroy(call: &mut Call<'_>) -> Outcome {
+    let id = call.argument();
+    check_id(call, id).await?;
     let applied = call.apply(&command(SessionVerb::Destroy, id)).await?;
     let written = applied.map_err(apply_failed)?;
     let style = call.context.style(call.params.pretty);
     Ok(Reply::written(true, written.index.0, style))
 }
 
-async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn create(call: &mut Call<'_>) -> Outcome {
     let body = call.body().await?;
     let mut session = parse(&body)?;
     if session.node.is_empty() {
@@ -139,7 +125,9 @@ async fn create<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// Reads from the leader only if this server's own state does not suffice. Those reads are boxed, because they are rare.
-async fn renew<G: Gateway>(call: &mut Call<'_, G>, id: &str) -> Outcome<G> {
+pub(crate) async fn renew(call: &mut Call<'_>) -> Outcome {
+    let id = call.argument();
+    check_id(call, id).await?;
     let gone = || {
         HttpError::new(
             StatusCode::NOT_FOUND,

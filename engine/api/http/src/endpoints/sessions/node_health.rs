@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use curia_gateway::{AnswerBody, Gateway};
+use curia_gateway::{AnswerBody, ClusterRequests, dynamic::DynGateway};
 use curia_query::{
     CatalogQuery, RecordQuery,
     catalog::{About, Narrow},
@@ -28,8 +28,8 @@ struct Check {
 }
 
 /// Waits at most `hold` until the catalog shows `node` as alive. Returns whether it does.
-pub(crate) async fn wait<G: Gateway>(
-    gateway: &G,
+pub(crate) async fn wait(
+    gateway: &DynGateway,
     node: &str,
     hold: Duration,
 ) -> Result<bool, HttpError> {
@@ -47,8 +47,8 @@ pub(crate) async fn wait<G: Gateway>(
 }
 
 /// The index of a node's checks, and whether they show it as alive.
-async fn read_health<G: Gateway>(
-    gateway: &G,
+async fn read_health(
+    gateway: &DynGateway,
     node: &str,
     wait: Wait,
 ) -> Result<(Index, bool), HttpError> {

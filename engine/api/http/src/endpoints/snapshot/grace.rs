@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use curia_fsm::cluster_facts::ClusterFact;
-use curia_gateway::{Gateway, ServerRequests};
+use curia_gateway::{Gateway, ServerRequests, dynamic::DynGateway};
 use curia_runtime::clock::unix_time;
 use curia_syntax::durations::parse_duration;
 use wire::ShardId;
@@ -26,8 +26,8 @@ pub(super) fn parse(text: &str) -> Result<Duration, HttpError> {
 }
 
 /// Lets the grace period of a restore end `grace` from now.
-pub(super) async fn set<G: Gateway>(
-    gateway: &G,
+pub(super) async fn set(
+    gateway: &DynGateway,
     restore: &str,
     grace: Duration,
 ) -> Result<(), HttpError> {

@@ -10,8 +10,9 @@ use curia_archive::{
     summary::Summary,
 };
 use curia_gateway::{
-    Gateway,
+    ClusterView, Gateway,
     auth::{accessor_of, ask, initial_management, unix_time_ns},
+    dynamic::DynGateway,
     restores::replication_state,
 };
 use curia_query::{AclQuery, RecordQuery, acl::Duties};
@@ -48,7 +49,7 @@ impl Guard {
     }
 
     /// Fails with 409 if a restore into the present state has a loss that is not accepted.
-    pub(super) async fn check<G: Gateway>(&self, gateway: &G) -> Result<(), HttpError> {
+    pub(super) async fn check(&self, gateway: &DynGateway) -> Result<(), HttpError> {
         let mut comparison = Comparison {
             archive: self.meta.clone(),
             cluster: about(gateway, 0, 0),
@@ -82,7 +83,7 @@ impl Guard {
     }
 
     /// Whether the leader would create the token of `acl.tokens.initial_management` after the restore.
-    async fn gets_initial_token<G: Gateway>(&self, gateway: &G) -> Result<bool, HttpError> {
+    async fn gets_initial_token(&self, gateway: &DynGateway) -> Result<bool, HttpError> {
         let info = gateway.info();
         let secret = initial_management(&info.acl);
         if secret.is_empty() || self.summary.bars_initial_token {
@@ -103,8 +104,8 @@ impl Guard {
 
 /// A note on data that the switch from Consul would discard, and not refuse to. Its preparation creates tokens and
 /// policies, so those do not count.
-pub(super) async fn discarded_by_switch<G: Gateway>(
-    gateway: &G,
+pub(super) async fn discarded_by_switch(
+    gateway: &DynGateway,
     archive: &Summary,
 ) -> Result<Option<String>, HttpError> {
     let kinds = [
@@ -117,7 +118,7 @@ pub(super) async fn discarded_by_switch<G: Gateway>(
 }
 
 /// Those of `tokens` that the cluster lacks.
-async fn absent_tokens<G: Gateway>(gateway: &G, mut tokens: Tokens) -> Result<Tokens, HttpError> {
+async fn absent_tokens(gateway: &DynGateway, mut tokens: Tokens) -> Result<Tokens, HttpError> {
     #[derive(Deserialize)]
     struct Listed {
         #[serde(rename = "SecretID")]

@@ -31,9 +31,10 @@ use curia_archive::{
 use curia_budget::Budget;
 use curia_fsm::restore::piecewise::RESTORED_INDEX_MAX;
 use curia_gateway::{
-    AnswerBody, Gateway, ServerRequests,
+    AnswerBody, ClusterView, Gateway, ServerRequests,
     audit::Effect,
     auth::{initial_management, unix_time_ns},
+    dynamic::DynGateway,
     json_stream::JsonStream,
     metrics::Counted,
     watermark::position,
@@ -65,7 +66,7 @@ use crate::{
 /// Memory that a key takes in the state beside its row, bytes.
 const KEY_OVERHEAD_BYTES: u64 = 64;
 
-pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
+pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     if call.context.gateway.is_stalled() {
         let why = "An archive needs this server's disk, which may hang: the server applies no entries; ask another server";
         return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, why));
@@ -76,7 +77,7 @@ pub(crate) async fn answer<G: Gateway>(call: Call<'_, G>) -> Outcome<G> {
     }
 }
 
-async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
+async fn save(call: &mut Call<'_>) -> Outcome {
     call.acquire_for(Demand::Archive)?;
     let asked = ReadOptions::parse(&call.params)?.at_once().confirmed();
     let (meta, shards) = match call.context.gateway.info().shards {
@@ -108,8 +109,8 @@ async fn save<G: Gateway>(mut call: Call<'_, G>) -> Outcome<G> {
 }
 
 /// The rows of every shard, each at its own index, and headers with an index that no earlier listing exceeds.
-async fn read_shards<G: Gateway>(
-    gateway: &G,
+async fn read_shards(
+    gateway: &DynGateway,
     shards: u16,
     mode: ReadMode,
     max_stale_ms: Option<u64>,
@@ -147,7 +148,7 @@ async fn read_shards<G: Gateway>(
 }
 
 /// The metadata of an archive that this cluster saves at `index`.
-fn about<G: Gateway>(gateway: &G, index: u64, made_ns: u64) -> Meta {
+fn about(gateway: &DynGateway, index: u64, made_ns: u64) -> Meta {
     let status = gateway.status();
     let term = status.term.0;
     let members = status.members.iter();
@@ -253,7 +254,7 @@ fn not_made(error: &io::Error) -> Failure {
     Failure::new(FailureKind::Internal, why)
 }
 
-pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose) -> Outcome<G> {
+pub(super) async fn restore(call: &mut Call<'_>, purpose: Purpose) -> Outcome {
     // Until the first step is proposed, even status 500 means that nothing has changed.
     call.admitted.note(Effect::Rejected(0));
     if call.params.freshness()?.mode == ReadMode::Stale {
@@ -273,7 +274,7 @@ pub(super) async fn restore<G: Gateway>(mut call: Call<'_, G>, purpose: Purpose)
     call.acquire_for(Demand::Archive)?;
     let bytes_max = call.context.limits().archive_bytes_max;
     let workshop = ArchiveWorker::open().await.map_err(not_read)?;
-    let spool = taken_in(&mut call, &workshop, bytes_max).await?;
+    let spool = taken_in(call, &workshop, bytes_max).await?;
     let memory_bytes_max = call.context.limits().restore_memory_bytes_max as u64;
     let feature_level = steps::feature_level(&call.context.gateway).await?;
     let info = call.context.gateway.info();
@@ -413,8 +414,8 @@ fn not_read(error: io::Error) -> HttpError {
 }
 
 /// Writes the request body to a file.
-async fn taken_in<G: Gateway>(
-    call: &mut Call<'_, G>,
+async fn taken_in(
+    call: &mut Call<'_>,
     workshop: &ArchiveWorker,
     bytes_max: usize,
 ) -> Result<Spool, HttpError> {

@@ -22,8 +22,8 @@ use curia_fsm::{
     },
 };
 use curia_gateway::{
-    Gateway, ServerRequests, Written, restores::replication_state, session_outbox,
-    watermark::position,
+    ClusterView, Gateway, ServerRequests, Written, dynamic::DynGateway,
+    restores::replication_state, session_outbox, watermark::position,
 };
 use curia_runtime::{clock::unix_time, task::JoinHandle, timer::sleep};
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
@@ -53,7 +53,7 @@ struct Piece {
 }
 
 /// The cluster's feature level, once this server has applied one that serves. The level decides on the steps.
-pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, Failure> {
+pub(super) async fn feature_level(gateway: &DynGateway) -> Result<u32, Failure> {
     index_of(gateway, ShardId(0)).await?;
     let until = Instant::now() + gateway.info().hold;
     while gateway.feature_level() < level::SERVING_MIN {
@@ -68,7 +68,7 @@ pub(super) async fn feature_level<G: Gateway>(gateway: &G) -> Result<u32, Failur
 }
 
 /// Waits until every shard knows the sessions of shard 0.
-pub(super) async fn sessions_delivered<G: Gateway>(gateway: &G) -> Result<(), Failure> {
+pub(super) async fn sessions_delivered(gateway: &DynGateway) -> Result<(), Failure> {
     if gateway.info().shards == 1 {
         return Ok(());
     }
@@ -76,7 +76,7 @@ pub(super) async fn sessions_delivered<G: Gateway>(gateway: &G) -> Result<(), Fa
 }
 
 /// The newest index of a shard.
-pub(super) async fn index_of<G: Gateway>(gateway: &G, shard: ShardId) -> Result<Index, Failure> {
+pub(super) async fn index_of(gateway: &DynGateway, shard: ShardId) -> Result<Index, Failure> {
     let query = Query {
         mode: ReadMode::Default,
         min_index: Index(0),
@@ -98,8 +98,8 @@ pub(crate) enum Purpose {
 }
 
 /// One restore.
-pub(super) struct Steps<G> {
-    pub(super) gateway: G,
+pub(super) struct Steps {
+    pub(super) gateway: DynGateway,
     pub(super) worker: ArchiveWorker,
     pub(super) id: String,
     pub(super) feature_level: u32,
@@ -108,7 +108,7 @@ pub(super) struct Steps<G> {
     pub(super) has_grace: bool,
 }
 
-impl<G: Gateway> Steps<G> {
+impl Steps {
     /// Has every server restore the archive. Returns the result of the system shard; `None` after a rehearsal.
     pub(super) async fn run(self, staged: Staged) -> Result<Option<Written>, HttpError> {
         let shards = staged.bytes_left().len();

@@ -10,7 +10,12 @@ use bytes::Bytes;
 use curia_acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT, builtin_policy};
 use curia_archive::summary::Summary;
 use curia_fsm::{replication::Kind, usage::CONFIG_KINDS};
-use curia_gateway::{AnswerBody, Gateway, auth::unix_time_ns, json_elements::Elements};
+use curia_gateway::{
+    AnswerBody, ClusterRequests, ClusterView,
+    auth::unix_time_ns,
+    dynamic::{DynGateway, DynRows},
+    json_elements::Elements,
+};
 use curia_membership::status::SNAPSHOT_LOCK_KEY;
 use curia_query::{
     AclQuery, CatalogQuery, ConfigQuery, PreparedQueryRead, RecordQuery, SessionQuery,
@@ -54,9 +59,9 @@ impl UserData {
     ];
 
     /// The name of the first of `kinds` that the cluster has.
-    pub(super) async fn find<G: Gateway>(
+    pub(super) async fn find(
         kinds: &[Self],
-        gateway: &G,
+        gateway: &DynGateway,
         archive: &Summary,
     ) -> Result<Option<&'static str>, HttpError> {
         for kind in kinds {
@@ -82,7 +87,7 @@ impl UserData {
         }
     }
 
-    async fn exists<G: Gateway>(self, gateway: &G, archive: &Summary) -> Result<bool, HttpError> {
+    async fn exists(self, gateway: &DynGateway, archive: &Summary) -> Result<bool, HttpError> {
         match self {
             Self::Keys => has_keys(gateway).await,
             Self::Nodes => {
@@ -123,7 +128,7 @@ impl UserData {
 }
 
 /// The lock of the snapshot agents does not count: they write it into an empty cluster too.
-async fn has_keys<G: Gateway>(gateway: &G) -> Result<bool, HttpError> {
+async fn has_keys(gateway: &DynGateway) -> Result<bool, HttpError> {
     let first_two = QueryBody::KvKeys {
         prefix: Bytes::new(),
         separator: Bytes::new(),
@@ -142,7 +147,7 @@ async fn has_keys<G: Gateway>(gateway: &G) -> Result<bool, HttpError> {
 }
 
 /// Servers that were started with the configuration of the archive's have only services of that archive.
-async fn has_services<G: Gateway>(gateway: &G, archive: &Summary) -> Result<bool, HttpError> {
+async fn has_services(gateway: &DynGateway, archive: &Summary) -> Result<bool, HttpError> {
     let is_own = |name: &String| {
         !["consul", texts::SNAPSHOT_SERVICE].contains(&name.as_str()) && !archive.has_service(name)
     };
@@ -151,7 +156,7 @@ async fn has_services<G: Gateway>(gateway: &G, archive: &Summary) -> Result<bool
 }
 
 /// An entry of `config_entries.bootstrap` is in the archive too, and nobody has changed it here.
-async fn has_config_entries<G: Gateway>(gateway: &G, archive: &Summary) -> Result<bool, HttpError> {
+async fn has_config_entries(gateway: &DynGateway, archive: &Summary) -> Result<bool, HttpError> {
     if is_replicated(gateway, Kind::ConfigEntry).await? {
         return Ok(false);
     }
@@ -170,7 +175,7 @@ async fn has_config_entries<G: Gateway>(gateway: &G, archive: &Summary) -> Resul
 }
 
 /// The set-up of ACLs creates one management token, and the servers' agent and DNS tokens.
-async fn has_tokens<G: Gateway>(gateway: &G) -> Result<bool, HttpError> {
+async fn has_tokens(gateway: &DynGateway) -> Result<bool, HttpError> {
     let copies_global_tokens = is_replicated(gateway, Kind::Token).await?;
     let members = gateway.status().members;
     let is_server = |name: &str| members.iter().any(|server| server.name == name);
@@ -225,13 +230,13 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-async fn is_replicated<G: Gateway>(gateway: &G, kind: Kind) -> Result<bool, HttpError> {
+async fn is_replicated(gateway: &DynGateway, kind: Kind) -> Result<bool, HttpError> {
     Ok(gateway.access_state(kind).await?.is_replicated())
 }
 
 /// Whether an element of the list that `query` returns passes `test`.
-async fn any<G: Gateway>(
-    gateway: &G,
+async fn any(
+    gateway: &DynGateway,
     query: Bytes,
     mut test: impl FnMut(&Value) -> bool,
 ) -> Result<bool, HttpError> {
@@ -242,8 +247,8 @@ async fn any<G: Gateway>(
 }
 
 /// Reads the result of `query` a slice at a time, until one passes `test`.
-pub(super) async fn any_slice<G: Gateway, T: DeserializeOwned>(
-    gateway: &G,
+pub(super) async fn any_slice<T: DeserializeOwned>(
+    gateway: &DynGateway,
     query: Bytes,
     mut test: impl FnMut(T) -> bool,
 ) -> Result<bool, HttpError> {
@@ -260,7 +265,7 @@ pub(super) async fn any_slice<G: Gateway, T: DeserializeOwned>(
     Ok(false)
 }
 
-async fn read<G: Gateway>(gateway: &G, body: QueryBody) -> Result<AnswerBody<G::Rows>, HttpError> {
+async fn read(gateway: &DynGateway, body: QueryBody) -> Result<AnswerBody<DynRows>, HttpError> {
     let query = Query {
         mode: ReadMode::Default,
         min_index: Index(0),

@@ -4,7 +4,7 @@
 //! therefore escaped to printable ASCII: that is valid in a header and harmless in a terminal.
 
 use curia_archive::GossipSessions;
-use curia_gateway::{AnswerBody, Gateway};
+use curia_gateway::{AnswerBody, ClusterRequests, dynamic::DynGateway};
 use curia_query::{RecordQuery, SessionQuery};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
@@ -63,8 +63,8 @@ pub(crate) fn append(warnings: &[String], headers: &mut HeaderMap) {
 
 /// Notes on the sessions that the restore at `index` ended. A failed read is a note too, because the restore
 /// has succeeded.
-pub(super) async fn ended_sessions<G: Gateway>(
-    gateway: &G,
+pub(super) async fn ended_sessions(
+    gateway: &DynGateway,
     sessions: GossipSessions,
     index: Index,
 ) -> Vec<String> {
@@ -80,7 +80,7 @@ pub(super) async fn ended_sessions<G: Gateway>(
 }
 
 /// Not filtered by ACLs: the restore may have deleted the caller's token, and the caller gets only counts.
-async fn session_ids<G: Gateway>(gateway: &G, min_index: Index) -> Result<Vec<String>, String> {
+async fn session_ids(gateway: &DynGateway, min_index: Index) -> Result<Vec<String>, String> {
     #[derive(Deserialize)]
     struct Session {
         #[serde(rename = "ID")]

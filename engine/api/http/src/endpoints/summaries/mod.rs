@@ -12,7 +12,7 @@ mod slices;
 
 use curia_acl::{Access, Resource};
 use curia_gateway::{
-    AnswerBody, Gateway,
+    AnswerBody,
     auth::{Derived, Principal},
     json_stream::JsonStream,
 };
@@ -38,7 +38,14 @@ thread_local! {
     static KEPT: Derived<KeptSummaries> = Derived::default();
 }
 
-pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Outcome<G> {
+/// What is summarized.
+#[derive(Clone, Copy)]
+pub(crate) enum Of {
+    Nodes,
+    Services,
+}
+
+pub(crate) async fn answer(call: &mut Call<'_>, of: Of) -> Outcome {
     if !call.params.get("filter").unwrap_or_default().is_empty() {
         return Err(HttpError::bad(
             "The summaries take no ?filter=: use /v1/catalog or /v1/health",
@@ -46,25 +53,25 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
     }
     let is_brief = call.params.get("brief").is_some() && !call.params.denies("brief");
     let mut asked = ReadOptions::parse(&call.params)?;
-    let cached = match rest {
-        "services" => Some((
+    let cached = match of {
+        Of::Services => Some((
             InventoryQuery::ServiceSummaries { is_brief },
             Resource::Node,
         )),
-        _ => is_brief.then_some((InventoryQuery::NodeSummaries, Resource::Service)),
+        Of::Nodes => is_brief.then_some((InventoryQuery::NodeSummaries, Resource::Service)),
     };
     if let Some((query, counted)) = cached
         && call.principal().await?.may_read_all(counted)
     {
-        let (meta, mut text) = read(&call, asked, query).await?;
-        if select(&mut call, &mut text, counted).await? {
+        let (meta, mut text) = read(call, asked, query).await?;
+        if select(call, &mut text, counted).await? {
             let reply = Reply::json(call.content(text).await?);
             return Ok(reply.meta(meta).level(asked.mode()));
         }
         asked = asked.at_once();
     }
     let query = cached.map_or(InventoryQuery::Full, |_| InventoryQuery::Brief);
-    let (meta, mut inventory) = read(&call, asked, query).await?;
+    let (meta, mut inventory) = read(call, asked, query).await?;
     let listing = call.listing(&mut inventory).await?;
     // The token may have changed during a wait.
     let principal = call.principal_now().await?;
@@ -76,10 +83,10 @@ pub(crate) async fn answer<G: Gateway>(mut call: Call<'_, G>, rest: &str) -> Out
         _ => None,
     };
     let rows = Slices::of(inventory).await;
-    let (text, is_filtered) = match (kept, rest) {
+    let (text, is_filtered) = match (kept, of) {
         (Some(services), _) => (services.into(), visible.has_hidden_other),
-        (None, "services") => services::summarize(rows, visible, is_brief).await?,
-        (None, _) => nodes::summarize(&call, rows, visible, is_brief).await?,
+        (None, Of::Services) => services::summarize(rows, visible, is_brief).await?,
+        (None, Of::Nodes) => nodes::summarize(call, rows, visible, is_brief).await?,
     };
     (call.acl_filtered).set(Some(is_filtered && principal.reports_filtering()));
     let reply = Reply::json(call.content(text).await?);
@@ -112,8 +119,8 @@ async fn narrow(
 
 /// Removes the summaries that the caller may not read. False if it must count its own: its token has changed during a
 /// wait, or the rows are another server's text.
-async fn select<G: Gateway>(
-    call: &mut Call<'_, G>,
+async fn select(
+    call: &mut Call<'_>,
     text: &mut JsonStream,
     counted: Resource,
 ) -> Result<bool, HttpError> {
@@ -140,8 +147,8 @@ async fn select<G: Gateway>(
     Ok(true)
 }
 
-async fn read<G: Gateway>(
-    call: &Call<'_, G>,
+async fn read(
+    call: &Call<'_>,
     asked: ReadOptions,
     query: InventoryQuery,
 ) -> Result<(Meta, JsonStream), HttpError> {

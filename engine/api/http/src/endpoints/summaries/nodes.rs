@@ -4,7 +4,7 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use curia_gateway::{Gateway, json_stream::JsonStream};
+use curia_gateway::json_stream::JsonStream;
 use curia_query::catalog::{Health, Totals};
 use futures_lite::stream;
 
@@ -86,8 +86,8 @@ impl Writer {
 }
 
 /// The list, and whether a part is hidden. That is told before a long list is read, and then means that one may be.
-pub(super) async fn summarize<G: Gateway>(
-    call: &Call<'_, G>,
+pub(super) async fn summarize(
+    call: &Call<'_>,
     rows: Slices,
     visible: Visible,
     is_brief: bool,
