@@ -34,7 +34,7 @@ fn derive(status: StatusCode, headers: &mut HeaderMap, body: &LinkBody) {
     let Some(body) = body.complete().filter(|_| !has_code) else {
         return;
     };
-    if status == StatusCode::CONFLICT {
+    if matches!(status, StatusCode::CONFLICT) {
         if let Some(errors) = curia_query::txn::errors_of(&body) {
             set_of_txn(headers, &errors);
         }
