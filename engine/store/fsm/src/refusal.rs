@@ -15,7 +15,7 @@ pub enum Refusal {
     BelowLevel(Feature),
     /// No session has this id, which is in quotes.
     InvalidSession(Box<str>),
-    /// The node of a new session is not registered.
+    /// The node of a new session, service or check is not registered.
     MissingNode,
     /// ACLs were bootstrapped before. Holds the reset index.
     BootstrapClosed(u64),

@@ -9,6 +9,11 @@ use crate::{
     keys::{ALGORITHMS, KEYS_MAX, Key},
 };
 
+/// An invalid type or configuration of an auth method. The text names the field.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub(crate) String);
+
 /// Where a method's public keys come from.
 #[derive(Debug)]
 pub enum KeySource {
@@ -48,15 +53,17 @@ pub struct Config {
 }
 
 /// Refuses every type of auth method but `jwt`.
-pub fn check_type(method_type: &str) -> Result<(), String> {
+pub fn check_type(method_type: &str) -> Result<(), ConfigError> {
     let remedy = match method_type {
         "jwt" => return Ok(()),
         "kubernetes" => "use type \"jwt\" with the cluster's OIDCDiscoveryURL or JWKSURL",
         "oidc" => "use type \"jwt\" with OIDCDiscoveryURL",
         "aws-iam" => "use type \"jwt\", or create tokens with PUT /v1/acl/token",
-        _ => return Err("Type should be one of: [jwt]".to_owned()),
+        _ => return Err(ConfigError("Type should be one of: [jwt]".to_owned())),
     };
-    Err(format!("type {method_type:?} is not supported; {remedy}"))
+    Err(ConfigError(format!(
+        "type {method_type:?} is not supported; {remedy}"
+    )))
 }
 
 impl Config {
@@ -69,15 +76,16 @@ impl Config {
     }
 
     /// [`check_type`], then [`Self::parse`].
-    pub fn of_type(method_type: &str, json: &str) -> Result<Self, String> {
+    pub fn of_type(method_type: &str, json: &str) -> Result<Self, ConfigError> {
         check_type(method_type).and_then(|()| Self::parse(json))
     }
 
     /// Parses a JSON object. As in Consul, names match in any case, and an unknown one is an error.
-    pub fn parse(json: &str) -> Result<Self, String> {
+    pub fn parse(json: &str) -> Result<Self, ConfigError> {
         let mut fields = Fields(match json {
             "" => Map::new(),
-            _ => serde_json::from_str(json).map_err(|_| "Config must be a JSON object")?,
+            _ => serde_json::from_str(json)
+                .map_err(|_| ConfigError("Config must be a JSON object".to_owned()))?,
         });
         let config = Self {
             keys: key_source(&mut fields)?,
@@ -91,13 +99,15 @@ impl Config {
             clock_skew_leeway_s: fields.leeway_s("ClockSkewLeeway", 60.0)?,
         };
         match fields.0.keys().next() {
-            Some(name) => Err(format!("Config has the unknown or repeated key {name:?}")),
+            Some(name) => Err(ConfigError(format!(
+                "Config has the unknown or repeated key {name:?}"
+            ))),
             None => Ok(config),
         }
     }
 }
 
-fn key_source(fields: &mut Fields) -> Result<KeySource, String> {
+fn key_source(fields: &mut Fields) -> Result<KeySource, ConfigError> {
     let mut sources = Vec::new();
     for (url_field, ca_field, is_issuer) in [
         ("JWKSURL", "JWKSCACert", false),
@@ -111,33 +121,39 @@ fn key_source(fields: &mut Fields) -> Result<KeySource, String> {
                 ca_certificates,
             }));
         } else if !ca_certificates.is_empty() {
-            return Err(format!("'{ca_field}' needs '{url_field}'"));
+            return Err(ConfigError(format!("'{ca_field}' needs '{url_field}'")));
         }
     }
     let given = fields.texts("JWTValidationPubKeys")?;
     if given.len() > KEYS_MAX {
-        return Err(format!("JWTValidationPubKeys has over {KEYS_MAX} keys"));
+        return Err(ConfigError(format!(
+            "JWTValidationPubKeys has over {KEYS_MAX} keys"
+        )));
     }
     if !given.is_empty() {
         let keys: Result<_, _> = given.iter().map(|pem| Key::from_pem(pem)).collect();
-        let keys = keys.map_err(|why| format!("error parsing JWTValidationPubKeys: {why}"))?;
+        let keys =
+            keys.map_err(|why| ConfigError(format!("error parsing JWTValidationPubKeys: {why}")))?;
         sources.push(KeySource::Given(keys));
     }
     let only = sources.pop().filter(|_| sources.is_empty());
     only.ok_or_else(|| {
-        "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set".into()
+        ConfigError(
+            "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set"
+                .to_owned(),
+        )
     })
 }
 
-fn algorithms(given: Vec<String>) -> Result<Vec<String>, String> {
+fn algorithms(given: Vec<String>) -> Result<Vec<String>, ConfigError> {
     // Consul also knows ES512, which `ring` lacks. A list that merely includes it stays usable.
     let has_others = given.iter().any(|name| name != "ES512");
     let is_known = |name: &str| ALGORITHMS.contains(&name) || has_others && name == "ES512";
     match given.iter().find(|name| !is_known(name)) {
         None => Ok(given),
-        Some(name) => Err(format!(
+        Some(name) => Err(ConfigError(format!(
             "JWTSupportedAlgs: {name:?} is not supported; use {}",
             ALGORITHMS.join(", ")
-        )),
+        ))),
     }
 }

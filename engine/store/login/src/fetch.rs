@@ -17,7 +17,7 @@ use ureq::{
 
 use crate::{
     config::KeyServer,
-    keys::{ALGORITHMS, Key},
+    keys::{ALGORITHMS, Key, KeyError},
 };
 
 /// Longest time for one request to a key server.
@@ -29,38 +29,63 @@ pub const KEYS_AGE_MAX: Duration = Duration::from_secs(300);
 /// Longest response of a key server, bytes.
 pub const RESPONSE_BYTES_MAX: u64 = 512 * 1024;
 
-/// Fetches the keys now. Blocks. The error begins as Consul's, which Nomad looks for.
-pub fn fetch(server: &KeyServer) -> Result<Vec<Key>, String> {
-    let keys = match server.is_issuer {
-        true => discover(server),
-        false => get(server, &server.url).and_then(|set| Key::from_set(&set)),
-    };
-    keys.map_err(|why| match server.is_issuer {
-        true => format!("error checking OIDCDiscoveryURL: {why}"),
-        false => format!("error checking JWKSURL: {why}"),
-    })
+/// A failed fetch. The text begins as Consul's, which Nomad looks for.
+#[derive(Debug, thiserror::Error)]
+#[error("error checking {field}: {cause}")]
+pub struct FetchError {
+    field: &'static str,
+    cause: Cause,
 }
 
-fn discover(server: &KeyServer) -> Result<Vec<Key>, String> {
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error("the CA certificate is not in PEM format")]
+    InvalidAuthority,
+    #[error("{0}")]
+    Request(String),
+    #[error(transparent)]
+    Body(#[from] std::io::Error),
+    #[error("the response is over {RESPONSE_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("the discovery document has no jwks_uri")]
+    NoKeySet,
+    #[error("use the document's issuer, {0}")]
+    OtherIssuer(Value),
+    #[error(transparent)]
+    Keys(#[from] KeyError),
+}
+
+/// Fetches the keys now. Blocks.
+pub fn fetch(server: &KeyServer) -> Result<Vec<Key>, FetchError> {
+    let (field, keys) = match server.is_issuer {
+        true => ("OIDCDiscoveryURL", discover(server)),
+        false => ("JWKSURL", key_set(server, &server.url)),
+    };
+    keys.map_err(|cause| FetchError { field, cause })
+}
+
+fn key_set(server: &KeyServer, url: &str) -> Result<Vec<Key>, Cause> {
+    Ok(Key::from_set(&get(server, url)?)?)
+}
+
+fn discover(server: &KeyServer) -> Result<Vec<Key>, Cause> {
     let base = server.url.trim_end_matches('/');
     let document = get(server, &format!("{base}/.well-known/openid-configuration"))?;
     let document: Value = serde_json::from_slice(&document).unwrap_or_default();
-    let url = document["jwks_uri"]
-        .as_str()
-        .ok_or("the discovery document has no jwks_uri")?;
+    let url = document["jwks_uri"].as_str().ok_or(Cause::NoKeySet)?;
     if document["issuer"] != *server.url {
-        return Err(format!("use the document's issuer, {}", document["issuer"]));
+        return Err(Cause::OtherIssuer(document["issuer"].clone()));
     }
     let listed = document["id_token_signing_alg_values_supported"].as_array();
     let is_listed = |name: &&str| listed.is_some_and(|all| all.iter().any(|it| it == name));
-    let mut keys = Key::from_set(&get(server, url)?)?;
+    let mut keys = key_set(server, url)?;
     for key in &mut keys {
         key.advertised = ALGORITHMS.into_iter().filter(is_listed).collect();
     }
     Ok(keys)
 }
 
-fn get(server: &KeyServer, url: &str) -> Result<Vec<u8>, String> {
+fn get(server: &KeyServer, url: &str) -> Result<Vec<u8>, Cause> {
     let is_https = server.url.to_ascii_lowercase().starts_with("https:");
     let config = Agent::config_builder()
         .timeout_global(Some(FETCH_TIMEOUT))
@@ -69,26 +94,27 @@ fn get(server: &KeyServer, url: &str) -> Result<Vec<u8>, String> {
         .proxy(None)
         .accept_encoding("identity");
     let authorities = match &*server.ca_certificates {
-        "" if is_https => curia_https::system_authorities()?,
+        "" if is_https => curia_https::system_authorities().map_err(Cause::Request)?,
         "" => curia_https::system_authorities().unwrap_or_default(),
         pem => authorities(pem)?,
     };
     let agent = curia_https::agent(config, Connector::new(authorities, None), None);
     let explain = |error: ureq::Error| {
-        curia_https::failure(&error).map_or_else(|| error.to_string(), |it| it.cause())
+        let failure = curia_https::failure(&error);
+        Cause::Request(failure.map_or_else(|| error.to_string(), |it| it.cause()))
     };
     let body = agent.get(url).call().map_err(explain)?.into_body();
     // The limit applies after any decompression.
     let mut limited = std::io::Read::take(body.into_reader(), RESPONSE_BYTES_MAX + 1);
     let mut bytes = Vec::new();
-    std::io::copy(&mut limited, &mut bytes).map_err(|error| error.to_string())?;
+    std::io::copy(&mut limited, &mut bytes)?;
     match limited.limit() {
-        0 => Err(format!("the response is over {RESPONSE_BYTES_MAX} bytes")),
+        0 => Err(Cause::TooLong),
         _ => Ok(bytes),
     }
 }
 
-fn authorities(pem: &str) -> Result<Vec<Certificate>, String> {
+fn authorities(pem: &str) -> Result<Vec<Certificate>, Cause> {
     let given = Vec::from_iter(parse_pem(pem.as_bytes()).map_while(Result::ok).filter_map(
         |item| match item {
             PemItem::Certificate(certificate) => Some(certificate.der().to_vec().into()),
@@ -96,7 +122,7 @@ fn authorities(pem: &str) -> Result<Vec<Certificate>, String> {
         },
     ));
     match given.is_empty() {
-        true => Err("the CA certificate is not in PEM format".to_owned()),
+        true => Err(Cause::InvalidAuthority),
         false => Ok(given),
     }
 }
@@ -229,7 +255,7 @@ mod tests {
             trusting(certificate.pem()).unwrap()[0].advertised,
             ["EdDSA"]
         );
-        let refusal = trusting(self_signed().0.pem()).unwrap_err();
+        let refusal = trusting(self_signed().0.pem()).unwrap_err().to_string();
         assert!(refusal.contains("certificate"), "{refusal}");
     }
 }

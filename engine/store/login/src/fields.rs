@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use curia_syntax::durations::parse_duration;
 use serde_json::{Map, Value};
 
+use crate::config::ConfigError;
+
 /// The fields that have not been read yet.
 pub(crate) struct Fields(pub Map<String, Value>);
 
@@ -21,11 +23,11 @@ impl Fields {
         key.and_then(|key| self.0.remove(&key)).unwrap_or_default()
     }
 
-    pub fn text(&mut self, name: &str) -> Result<String, String> {
-        text(self.take(name)).ok_or_else(|| format!("{name} must be a string"))
+    pub fn text(&mut self, name: &str) -> Result<String, ConfigError> {
+        text(self.take(name)).ok_or_else(|| ConfigError(format!("{name} must be a string")))
     }
 
-    pub fn texts(&mut self, name: &str) -> Result<Vec<String>, String> {
+    pub fn texts(&mut self, name: &str) -> Result<Vec<String>, ConfigError> {
         let items = match self.take(name) {
             Value::Array(items) => items,
             Value::Object(map) if map.is_empty() => Vec::new(),
@@ -33,21 +35,23 @@ impl Fields {
             one => vec![one],
         };
         let texts: Option<_> = items.into_iter().map(text).collect();
-        texts.ok_or_else(|| format!("{name} must be a list of strings"))
+        texts.ok_or_else(|| ConfigError(format!("{name} must be a list of strings")))
     }
 
-    pub fn mappings(&mut self, name: &str) -> Result<BTreeMap<String, String>, String> {
+    pub fn mappings(&mut self, name: &str) -> Result<BTreeMap<String, String>, ConfigError> {
         let (mut mappings, mut targets) = (BTreeMap::new(), BTreeSet::new());
         merge(self.take(name), &mut mappings)
-            .ok_or_else(|| format!("{name} must be an object of strings"))?;
+            .ok_or_else(|| ConfigError(format!("{name} must be an object of strings")))?;
         match mappings.values().find(|target| !targets.insert(*target)) {
-            Some(target) => Err(format!("{name} maps several claims to {target:?}")),
+            Some(target) => Err(ConfigError(format!(
+                "{name} maps several claims to {target:?}"
+            ))),
             None => Ok(mappings),
         }
     }
 
     /// 0 selects the default, and a negative duration none. A number is in nanoseconds.
-    pub fn leeway_s(&mut self, name: &str, default_s: f64) -> Result<f64, String> {
+    pub fn leeway_s(&mut self, name: &str, default_s: f64) -> Result<f64, ConfigError> {
         let ns = match self.take(name) {
             none if none.is_null() || none == "" => Some(0),
             Value::Bool(flag) => Some(flag.into()),
@@ -55,7 +59,9 @@ impl Fields {
             value => value.as_f64().map(|ns| ns as i64),
         };
         match ns {
-            None => Err(format!("{name} must be a duration such as \"30s\"")),
+            None => Err(ConfigError(format!(
+                "{name} must be a duration such as \"30s\""
+            ))),
             Some(0) => Ok(default_s),
             Some(ns) => Ok(ns.max(0) as f64 / 1e9),
         }

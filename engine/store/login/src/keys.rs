@@ -77,15 +77,32 @@ impl Material {
 /// The supported types of keys, for messages.
 pub const SUPPORTED: &str = "RSA with 2048 to 8192 bits, P-256, P-384 or Ed25519";
 
+/// Why a key or a key set cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    /// The text has no PEM block.
+    #[error("a key is not in PEM format")]
+    NotPem,
+    /// The block holds no key of a [supported](SUPPORTED) type.
+    #[error("expected a public key of type {SUPPORTED}")]
+    Unsupported,
+    /// The JSON has no list of keys.
+    #[error("the response is no JWK set")]
+    NoSet,
+    /// The set exceeds [`KEYS_MAX`].
+    #[error("the JWK set has over {KEYS_MAX} keys")]
+    TooMany,
+}
+
 impl Key {
     /// Reads a public key or a certificate.
-    pub fn from_pem(text: &str) -> Result<Self, String> {
-        let (_, pem) = parse_x509_pem(text.as_bytes()).map_err(|_| "a key is not in PEM format")?;
+    pub fn from_pem(text: &str) -> Result<Self, KeyError> {
+        let (_, pem) = parse_x509_pem(text.as_bytes()).map_err(|_| KeyError::NotPem)?;
         let material = match SubjectPublicKeyInfo::from_der(&pem.contents) {
             Ok((_, info)) => Material::from_spki(&info),
             Err(_) => (pem.parse_x509().ok()).and_then(|it| Material::from_spki(it.public_key())),
         };
-        let material = material.ok_or(format!("expected a public key of type {SUPPORTED}"))?;
+        let material = material.ok_or(KeyError::Unsupported)?;
         Ok(Self {
             id: None,
             advertised: Vec::new(),
@@ -94,13 +111,13 @@ impl Key {
     }
 
     /// Reads the supported signing keys of a JWK set. A set without one withdraws all keys.
-    pub fn from_set(json: &[u8]) -> Result<Vec<Self>, String> {
+    pub fn from_set(json: &[u8]) -> Result<Vec<Self>, KeyError> {
         let set: Value = serde_json::from_slice(json).unwrap_or_default();
         let listed = match &set["keys"] {
             Value::Array(listed) => &listed[..],
             // Go writes an empty list as null, or omits it.
             Value::Null if set.is_object() => &[],
-            _ => return Err("the response is no JWK set".to_owned()),
+            _ => return Err(KeyError::NoSet),
         };
         let keys = Vec::from_iter(listed.iter().filter_map(|jwk| {
             Some(Self {
@@ -111,7 +128,7 @@ impl Key {
         }));
         match keys.len() {
             0..=KEYS_MAX => Ok(keys),
-            _ => Err(format!("the JWK set has over {KEYS_MAX} keys")),
+            _ => Err(KeyError::TooMany),
         }
     }
 

@@ -21,8 +21,13 @@ const MAPPED_CLAIMS: Shape = Shape {
 /// Longest name that a rule binds, after interpolation, bytes.
 pub const BIND_NAME_BYTES_MAX: usize = 256;
 
+/// A binding rule that is invalid, or that cannot be applied to the claims of a JWT.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RuleError(String);
+
 /// Checks a rule's selector, type and names against its method's configuration.
-pub fn check(rule: &AclBindingRule, config: &Config) -> Result<(), String> {
+pub fn check(rule: &AclBindingRule, config: &Config) -> Result<(), RuleError> {
     selector(rule)?;
     let names = config.values.values();
     let values = Map::from_iter(names.map(|name| (name.clone(), "x".into())));
@@ -35,10 +40,10 @@ pub fn bind(
     config: &Config,
     claims: &Value,
     datacenter: &str,
-) -> Result<AclToken, String> {
+) -> Result<AclToken, RuleError> {
     let (mapped, mut token) = (map_claims(config, claims)?, AclToken::default());
     for rule in rules {
-        let named = |why| format!("binding rule {}: {why}", rule.id);
+        let named = |why| RuleError(format!("binding rule {}: {why}", rule.id));
         // As in Consul, an invalid selector selects nothing.
         if selector(rule).is_ok_and(|it| it.matches(&mapped) && it.selects(&AsInConsul(&mapped))) {
             grant(rule, config, &mapped["value"], datacenter, &mut token).map_err(named)?;
@@ -63,12 +68,12 @@ impl Selectable for AsInConsul<'_> {
     }
 }
 
-fn selector(rule: &AclBindingRule) -> Result<Filter, String> {
+fn selector(rule: &AclBindingRule) -> Result<Filter, RuleError> {
     Filter::parse_stored(&rule.selector, &MAPPED_CLAIMS)
-        .map_err(|why| format!("Selector is invalid: {why}"))
+        .map_err(|why| RuleError(format!("Selector is invalid: {why}")))
 }
 
-fn map_claims(config: &Config, claims: &Value) -> Result<Value, String> {
+fn map_claims(config: &Config, claims: &Value) -> Result<Value, RuleError> {
     let claim = |source: &str| {
         let found = match source.starts_with('/') {
             true => claims.pointer(source),
@@ -84,7 +89,9 @@ fn map_claims(config: &Config, claims: &Value) -> Result<Value, String> {
             .to_string()
             .into()),
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string().into()),
-        _ => Err(format!("claim {source:?} is no string, number or boolean")),
+        _ => Err(RuleError(format!(
+            "claim {source:?} is no string, number or boolean"
+        ))),
     };
     let (mut values, mut lists) = (Map::new(), Map::new());
     for (source, name) in &config.values {
@@ -112,7 +119,7 @@ fn grant(
     values: &Value,
     datacenter: &str,
     token: &mut AclToken,
-) -> Result<(), String> {
+) -> Result<(), RuleError> {
     let (bind_type, id) = (&*rule.bind_type, String::new());
     let name = interpolate(&rule.bind_name, config, values)?;
     let is_object_name = |more: &[u8]| {
@@ -121,7 +128,9 @@ fn grant(
     };
     match bind_type {
         "service" | "node" | "role" | "policy" if !rule.bind_vars.name.is_empty() => {
-            return Err("BindVars is only for BindType templated-policy".to_owned());
+            return Err(RuleError(
+                "BindVars is only for BindType templated-policy".to_owned(),
+            ));
         }
         "service" if valid_identity_name(&name) => token.service_identities.push(ServiceIdentity {
             service_name: name,
@@ -137,19 +146,23 @@ fn grant(
             token.policies.push(PolicyLink { id, name })
         }
         "service" | "node" | "role" | "policy" => {
-            return Err(format!(
+            return Err(RuleError(format!(
                 "BindName gives the invalid {bind_type} name {name:?}"
-            ));
+            )));
         }
         "templated-policy" => {
             let template = Template::named(&name);
-            let template = template.ok_or(format!("BindName {name:?} is no templated policy"))?;
+            let template = template.ok_or(RuleError(format!(
+                "BindName {name:?} is no templated policy"
+            )))?;
             let variable = match template.variable {
                 Some(_) => interpolate(&rule.bind_vars.name, config, values)?,
                 None => String::new(),
             };
             if template.variable.is_some() && !valid_identity_name(&variable) {
-                return Err(format!("BindVars gives the invalid name {variable:?}"));
+                return Err(RuleError(format!(
+                    "BindVars gives the invalid name {variable:?}"
+                )));
             }
             token.templated_policies.push(TemplatedPolicy {
                 template_id: template.id.to_owned(),
@@ -159,24 +172,25 @@ fn grant(
             });
         }
         _ => {
-            return Err(format!(
+            return Err(RuleError(format!(
                 "unknown BindType {bind_type:?}; use service, node, role, policy or templated-policy"
-            ));
+            )));
         }
     }
     Ok(())
 }
 
 /// Replaces each `${value.NAME}` by the claim in lower case, or by nothing if the JWT lacks it.
-fn interpolate(template: &str, config: &Config, values: &Value) -> Result<String, String> {
+fn interpolate(template: &str, config: &Config, values: &Value) -> Result<String, RuleError> {
     let mut pieces = template.split("${");
     let mut name = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         let parts = piece.split_once('}');
-        let (variable, literal) = parts.ok_or(format!("{template:?} lacks a closing brace"))?;
+        let (variable, literal) =
+            parts.ok_or(RuleError(format!("{template:?} lacks a closing brace")))?;
         let mapped = variable.trim().strip_prefix("value.");
         let mapped = mapped.filter(|mapped| config.values.values().any(|it| it == mapped));
-        let mapped = mapped.ok_or(format!("{variable:?} is not value.NAME of ClaimMappings; for a conditional, use a rule for each case"))?;
+        let mapped = mapped.ok_or(RuleError(format!("{variable:?} is not value.NAME of ClaimMappings; for a conditional, use a rule for each case")))?;
         // Only ASCII: Unicode's mapping turns other characters into letters of valid names.
         name += &values[mapped]
             .as_str()
@@ -189,6 +203,8 @@ fn interpolate(template: &str, config: &Config, values: &Value) -> Result<String
     }
     match name.len() <= BIND_NAME_BYTES_MAX {
         true => Ok(name),
-        false => Err(format!("the name is over {BIND_NAME_BYTES_MAX} bytes long")),
+        false => Err(RuleError(format!(
+            "the name is over {BIND_NAME_BYTES_MAX} bytes long"
+        ))),
     }
 }

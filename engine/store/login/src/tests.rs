@@ -4,7 +4,7 @@ use curia_state::records::{AclAuthMethod, AclBindingRule, JsonText, TemplateVari
 use serde_json::{Value, json};
 
 use crate::{
-    config::{Config, KeySource, check_type},
+    config::{Config, ConfigError, KeySource, check_type},
     jwt::{JWT_BYTES_MAX, Refusal, verify},
     keys::{ALGORITHMS, KEYS_MAX, Key},
     rules::{BIND_NAME_BYTES_MAX, bind, check},
@@ -14,7 +14,7 @@ use crate::{
 
 const NOW_S: f64 = 1000.0;
 
-fn parse(more: Value) -> Result<Config, String> {
+fn parse(more: Value) -> Result<Config, ConfigError> {
     let pem = TestSigner::new(1).pem();
     let mut config = json!({"JWTValidationPubKeys": [pem], "JWTSupportedAlgs": ["EdDSA"]});
     for (name, value) in more.as_object().unwrap() {
@@ -137,10 +137,10 @@ fn an_invalid_configuration_is_refused_by_name() {
         (json!({"ClaimMappings": {"a": "x", "b": "x"}}), "several"),
         (json!({"ClockSkewLeeway": "soon"}), "duration"),
     ] {
-        assert!(parse(more).unwrap_err().contains(why), "{why}");
+        assert!(parse(more).unwrap_err().to_string().contains(why), "{why}");
     }
     for name in ["kubernetes", "aws-iam", "oidc"] {
-        assert!(check_type(name).unwrap_err().contains(name));
+        assert!(check_type(name).unwrap_err().to_string().contains(name));
     }
 }
 

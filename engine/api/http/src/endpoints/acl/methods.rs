@@ -9,7 +9,7 @@ use curia_gateway::{
 };
 use curia_io::random::random_uuid;
 use curia_login::{
-    config::{Config, KeySource, check_type},
+    config::{Config, ConfigError, KeySource, check_type},
     fetch::fetch,
     keys::SUPPORTED,
     rules, warnings,
@@ -162,7 +162,7 @@ impl StoredMethod {
         }
     }
 
-    pub fn config(&self) -> Result<Config, String> {
+    pub fn config(&self) -> Result<Config, ConfigError> {
         Config::of_type(&self.r#type, &self.config.to_string())
     }
 
@@ -236,7 +236,6 @@ async fn set_method(call: &mut Call<'_>, named: &str) -> Outcome {
     {
         body.r#type = held.r#type;
     }
-    let invalid = |why| HttpError::internal(format!("Invalid Auth Method: {why}"));
     // Consul's clients expect 500 only for the mistakes that Consul knows.
     if matches!(&*body.r#type, "aws-iam" | "kubernetes" | "oidc")
         && let Err(why) = check_type(&body.r#type)
@@ -245,14 +244,14 @@ async fn set_method(call: &mut Call<'_>, named: &str) -> Outcome {
     }
     let wan = call.context.wan.get();
     let method =
-        validate(body, wan.is_some_and(|wan| wan.state.is_secondary())).map_err(invalid)?;
-    let config = Config::parse(method.config.as_str()).map_err(invalid)?;
+        validate(body, wan.is_some_and(|wan| wan.state.is_secondary())).map_err(invalid_method)?;
+    let config = Config::parse(method.config.as_str()).map_err(invalid_method)?;
     let mut notes = warnings::of_method(&method.name, &config);
     if let KeySource::Server(server) = config.keys {
         let thread = WorkerThread::new("curia-jwks");
         let fetched = thread.run(move || fetch(&server)).await;
-        let keys = fetched.unwrap_or_else(|error| Err(error.to_string()));
-        if keys.map_err(invalid)?.is_empty() {
+        let keys = fetched.map_err(invalid_method)?;
+        if keys.map_err(invalid_method)?.is_empty() {
             notes.push(format!(
                 "auth method {:?} allows no login until its key server has a key of type {SUPPORTED}",
                 method.name
@@ -279,6 +278,10 @@ async fn show_written(call: &mut Call<'_>, query: &LoginQuery, notes: Vec<String
     Ok(reply)
 }
 
+fn invalid_method(why: impl std::fmt::Display) -> HttpError {
+    HttpError::internal(format!("Invalid Auth Method: {why}"))
+}
+
 fn validate(body: MethodBody, is_secondary: bool) -> Result<AclAuthMethod, String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if !(1..=NAME_BYTES_MAX).contains(&body.name.len()) || !body.name.bytes().all(is_allowed) {
@@ -286,7 +289,7 @@ fn validate(body: MethodBody, is_secondary: bool) -> Result<AclAuthMethod, Strin
             "Name must be 1 to {NAME_BYTES_MAX} letters, digits, '-' and '_'"
         ));
     }
-    check_type(&body.r#type)?;
+    check_type(&body.r#type).map_err(|why| why.to_string())?;
     match &*body.tokenlocality {
         "global" if is_secondary => {
             return Err("TokenLocality 'global' can only be used in the primary datacenter".into());
@@ -365,10 +368,8 @@ async fn set_rule(call: &mut Call<'_>, id: &str) -> Outcome {
         bind_vars: TemplateVariables { name },
         ..AclBindingRule::default()
     };
-    method
-        .config()
-        .and_then(|config| rules::check(&rule, &config))
-        .map_err(invalid)?;
+    let config = method.config().map_err(|why| invalid(why.to_string()))?;
+    rules::check(&rule, &config).map_err(|why| invalid(why.to_string()))?;
     let query = LoginQuery::Rule(rule.id.clone());
     let notes = Vec::from_iter(warnings::of_rule(&rule));
     write(call, &LoginCommand::SetRule { rule, create }).await?;
