@@ -200,6 +200,46 @@ fn the_core_names_no_runtime() {
     assert!(wrong.is_empty(), "sans-io code names {wrong:#?}");
 }
 
+/// The second argument of each `Result<T, E>`, and the value of each associated type `Error`.
+fn error_types(code: &str) -> Vec<&str> {
+    let of_results = code.match_indices("Result<");
+    let of_results = of_results.map(|(at, open)| second_argument(&code[at + open.len()..]));
+    let associated = code.split("type Error =").skip(1);
+    let associated = associated.map(|rest| rest.split(';').next());
+    let types = of_results.chain(associated).flatten();
+    types.map(str::trim).collect()
+}
+
+/// The second of the type arguments with which `code` begins.
+fn second_argument(code: &str) -> Option<&str> {
+    let (mut depth, mut start) = (0, None);
+    for (at, letter) in code.char_indices() {
+        match letter {
+            '>' if code[..at].ends_with('-') => {}
+            ',' if depth == 0 && start.is_none() => start = Some(at + 1),
+            ',' | '>' if depth == 0 => return Some(&code[start?..at]),
+            '<' | '(' | '[' => depth += 1,
+            '>' | ')' | ']' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+#[test]
+fn error_types_are_found_in_nested_and_wrapped_results() {
+    let code = "io::Result<Map<A, B>>; Result<\n Result<(C, D), E>,\n F,\n>; Result<fn() -> G, H>; type Error = I;";
+    assert_eq!(error_types(code), ["F", "E", "H", "I"]);
+}
+
+/// A `String` says neither what has failed nor which failures a caller must expect.
+#[test]
+fn no_error_of_store_or_raft_is_a_string() {
+    let mut wrong = files(&["engine/store", "engine/raft"], "rs");
+    wrong.retain(|path| error_types(&read(path)).contains(&"String"));
+    assert!(wrong.is_empty(), "use a typed error instead: {wrong:#?}");
+}
+
 /// The print macros panic if their stream cannot be written, as on a full disk.
 #[test]
 fn the_product_uses_no_print_macro() {
