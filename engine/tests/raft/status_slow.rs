@@ -179,8 +179,17 @@ fn a_heavy_client_behind_a_client_agent_is_named_to_those_who_may_see_its_token(
     }
     let listing = acl::with("/v1/kv/?recurse", &reader);
     agent.get_until_ok(&listing);
+    // Several readers without pauses, so that the client is heavy on a busy machine too.
+    let reading = Arc::new(());
+    let readers = [(); 8].map(|()| {
+        let (http, listing, reading) = (agent.http(), listing.clone(), Arc::downgrade(&reading));
+        thread::spawn(move || {
+            while reading.strong_count() > 0 {
+                assert_eq!(http.get(&listing).unwrap().status, 200);
+            }
+        })
+    });
     let (shown, hidden) = wait_for("a heavy client", || {
-        agent.get_ok(&listing);
         let [shown, hidden] = [ROOT, &operator].map(|token| acl::get(&agent, STATUS, token).json());
         let is_found = [&shown, &hidden]
             .iter()
@@ -188,6 +197,10 @@ fn a_heavy_client_behind_a_client_agent_is_named_to_those_who_may_see_its_token(
         check(is_found, || shown.to_string())?;
         Ok((shown, hidden))
     });
+    drop(reading);
+    for reader in readers {
+        reader.join().unwrap();
+    }
     assert_eq!(shown["Problems"][0]["Client"]["AccessorID"], accessor);
     assert_eq!(
         hidden["Problems"][0]["Client"]["Address"],
