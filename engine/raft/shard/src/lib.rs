@@ -55,7 +55,7 @@ pub use reads::{FollowerReadStats, ReadIndex, ReadIndexId, follower_may_answer, 
 pub use repair_source::{same_entries, wire_entry};
 pub use replayed::Replayed;
 pub use scrub::{ScrubConfig, ScrubStats};
-pub use shard::{Shard, needs_level};
+pub use shard::Shard;
 pub use snapshots::SnapshotConfig;
 pub use work::{TURN_UNITS_MAX, TurnWork, WorkKind};
 

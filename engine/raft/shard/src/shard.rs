@@ -36,7 +36,6 @@ use curia_fsm::{Fsm, Outcome};
 use curia_query::CatalogCache;
 pub(crate) use entries::{ENTRY_LOG_OVERHEAD_BYTES, commands, peer_sets, raft_entry};
 use entries::{command_in, may_apply_unwritten};
-pub use level::needs_level;
 pub(crate) use membership::Membership;
 #[cfg(test)]
 pub(crate) use operations::OPERATIONS_QUEUED_MAX;

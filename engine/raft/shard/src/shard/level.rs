@@ -44,7 +44,7 @@ impl Shard {
 
 /// The refusal of a command with `feature` in a cluster at `level`.
 #[cold]
-pub fn needs_level(feature: Feature, level: u32) -> Failure {
+fn needs_level(feature: Feature, level: u32) -> Failure {
     let why = format!(
         "{}{}{}, and the cluster is at level {level}; upgrade and start all servers, or remove \
          those that are gone, and end any hold of the level",

@@ -25,7 +25,7 @@ pub fn measure(membership: &mut Membership<'_>, old: &Product, shards: u16) -> R
     let (new, place) = (membership.product.clone(), membership.run.site.place());
     let home = Scratch::create(place.data_dir, "upgrade", place.keep_data)?;
     let config = home.path().join("server.json");
-    write_config(&config, None, false)?;
+    write_config(&config, None)?;
     let mut cluster = place.cluster(old.clone(), SERVERS)?;
     cluster.add_argument(&format!("-shards={shards}"));
     cluster.add_argument(&format!("-config-file={}", config.display()));
@@ -40,9 +40,9 @@ pub fn measure(membership: &mut Membership<'_>, old: &Product, shards: u16) -> R
 
     membership.scenario = name("held");
     phase(membership, &mut subject, held, |cluster| {
-        write_config(&config, Some(held), false)?;
+        write_config(&config, Some(held))?;
         reload(cluster);
-        upgrade(cluster, &mut holders, &new, &config, held)
+        upgrade(cluster, &mut holders, &new, held)
     })?;
     // Without load, because a restore discards the writes since its archive.
     restore(&nodes[0])?;
@@ -54,7 +54,6 @@ pub fn measure(membership: &mut Membership<'_>, old: &Product, shards: u16) -> R
             .iter()
             .try_for_each(|it| wait_for_snapshots(it, shards))?;
         holders.iter_mut().try_for_each(|it| it.restart_with(old))?;
-        write_config(&config, Some(held), false)?;
         roll(cluster, old, || holders.iter().try_for_each(Holder::check))
     })?;
 
@@ -64,8 +63,8 @@ pub fn measure(membership: &mut Membership<'_>, old: &Product, shards: u16) -> R
         &mut subject,
         operator::FEATURE_LEVEL,
         |cluster| {
-            upgrade(cluster, &mut holders, &new, &config, held)?;
-            write_config(&config, None, true)?;
+            upgrade(cluster, &mut holders, &new, held)?;
+            write_config(&config, None)?;
             reload(cluster);
             wait_for_raise(cluster)
         },
@@ -73,31 +72,21 @@ pub fn measure(membership: &mut Membership<'_>, old: &Product, shards: u16) -> R
     holders.iter().try_for_each(Holder::check)
 }
 
-fn upgrade(
-    cluster: &mut Cluster,
-    holders: &mut [Holder],
-    new: &Product,
-    config: &Path,
-    held: u64,
-) -> Result<()> {
-    // The former release refuses the opt-out, so it must have read the file before that is added.
+fn upgrade(cluster: &mut Cluster, holders: &mut [Holder], new: &Product, held: u64) -> Result<()> {
     wait_for_hold(cluster, held)?;
-    write_config(config, Some(held), true)?;
     roll(cluster, new, || holders.iter().try_for_each(Holder::check))?;
     holders.iter_mut().try_for_each(|it| it.restart_with(new))
 }
 
 /// Writes the servers' file. With ACLs, a server proposes a command of the new level as soon as it may. The load uses the
-/// server port in plain text, for which the new release needs the opt-out.
-fn write_config(path: &Path, held: Option<u64>, is_new: bool) -> Result<()> {
+/// server port in plain text, which needs the opt-out.
+fn write_config(path: &Path, held: Option<u64>) -> Result<()> {
     let mut config = json!({
         "acl": {"enabled": true, "default_policy": "allow", "tokens": {"initial_management": ROOT}},
         "raft_snapshot_threshold": 128,
         "raft_snapshot_interval": "2s",
+        "insecure": {"server_port": true},
     });
-    if is_new {
-        config["insecure"] = json!({"server_port": true});
-    }
     if let Some(level) = held {
         config["node_meta"][hold::KEY] = level.to_string().into();
     }
