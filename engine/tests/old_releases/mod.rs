@@ -11,11 +11,16 @@ const ALLOWED: &[&str] = &[
     "engine/store/fsm/src/level.rs",
     "engine/store/fsm/src/tests/replay",
     // The readers of formats, and their tests.
+    "engine/api/config/src/acl.rs",
+    "engine/api/config/src/security.rs",
     "engine/api/registry/src/consul_dir.rs",
     "engine/api/registry/src/local/files.rs",
     "engine/api/registry/src/local/tests/newer_kinds.rs",
     "engine/process/cli/src/commands/cluster/state.rs",
     "engine/process/cli/src/commands/cluster/survey.rs",
+    "engine/process/cli/src/config/last_start.rs",
+    "engine/process/cli/src/config/options.rs",
+    "engine/process/cli/src/config/server_port.rs",
     "engine/process/server/src/executor/logs.rs",
     "engine/process/server/src/start.rs",
     "engine/process/server/src/startup/logs.rs",
@@ -35,7 +40,8 @@ const ALLOWED: &[&str] = &[
     "wire/frames/src/members.rs",
     "wire/frames/src/peer_set.rs",
     "wire/tests/peer_set.rs",
-    // The tests of the refusals, and of this rule.
+    // The refusals, their tests, and the test of this rule.
+    "engine/process/cli/src/config/check.rs",
     "engine/tests/releases/floor.rs",
     "engine/tests/releases/hold.rs",
     "engine/tests/old_releases/",
