@@ -77,6 +77,8 @@ fn a_request_without_a_token_has_no_own_token_on_any_agent() {
     for agent in [&group[0], &agent] {
         for token in ["", recovery] {
             wait_for_answer(agent, OWN_TOKEN, token, (403, "ACL not found"));
+            let escaped = acl::get(agent, "/v1/acl/token/sel%66", token);
+            assert_eq!(status_and_text(&escaped), (403, "ACL not found".into()));
         }
         for token in [ROOT, "anonymous"] {
             assert_eq!(acl::get(agent, OWN_TOKEN, token).json()["SecretID"], token);

@@ -326,7 +326,7 @@ pub(crate) async fn reply_to<G: Gateway>(
             target,
             admitted: &admitted,
         };
-        let overtaken = context.stricter_acl_mode(parts);
+        let overtaken = context.stricter_acl_mode(target.route);
         let reply = futures_lite::future::or(overtaken, answer(context, &request, body)).await;
         let mut reply = reply.unwrap_or_else(|error| {
             request.admitted.note_error(&error);
@@ -417,7 +417,7 @@ async fn answer<G: Gateway>(
         return reply.map(Reply::restored);
     }
     match (route.handler, request.target.key()) {
-        (_, Some(key)) if method != Method::POST => kv::answer(request, body, key.into()).await,
+        (_, Some(key)) if method != Method::POST => kv::answer(request, body, key).await,
         (Handler::Call(handler), _) => {
             let reply = dispatch::answer(request.erased(), body, handler).await;
             reply.map(Reply::restored)

@@ -117,7 +117,7 @@ pub static ROUTES: &[Route] = routes! {
         "/v1/agent/health/service/id/{id}" [GET] OwnService(Read) => agent::health_by_id;
         "/v1/agent/health/service/name/{name}" [GET] Named(Service, Read) => agent::health_by_name;
         "/v1/agent/host" [GET] Global(Operator, Read) => agent::host;
-        "/v1/agent/join/{address}" [PUT] OwnNode(Agent, Write) => agent::membership::join;
+        "/v1/agent/join/{address}" [PUT] OwnNode(Agent, Write) => agent::membership::join, family: Family::Join;
         "/v1/agent/leave" [PUT] OwnNode(Agent, Write) => agent::membership::leave;
         "/v1/agent/maintenance" [PUT] OwnNode(Node, Write) => agent::maintain_node;
         "/v1/agent/members" [GET] Filter(AclFilter::Members) => agent::list_members, served_by: ServedBy::ServerOrAgent;
@@ -333,7 +333,7 @@ groups! {
     MONITORING: CLUSTER { leader: Leader::ForWrites }
     LOCAL: CLUSTER { served_by: ServedBy::Agent, leader: Leader::Never, ignores_dc: true }
 
-    ACL: RECORDS { pattern: "/v1/acl", needs_acls: true }
+    ACL: RECORDS { pattern: "/v1/acl", family: Family::Acl, needs_acls: true }
     TOKENS: ACL { reveals_secrets: true, replicated: Some(Replicated::Object(Kind::Token)) }
     AGENT: LOCAL { pattern: "/v1/agent", decisive: params::OF_AGENTS }
     AUTOPILOT: CLUSTER { pattern: "/v1/operator/autopilot/", decisive: params::OF_ENTRIES }

@@ -19,7 +19,11 @@ use curia_link::{
 use http::{Method, StatusCode, request::Parts};
 use wire::QueryBody;
 
-use super::{forward::Destination, native::NativeService, route::Leader};
+use super::{
+    forward::Destination,
+    native::NativeService,
+    route::{Audit, Family, Leader, Route, Target},
+};
 use crate::{
     auth::{AclResolver, Purpose},
     connection::{admission::Load, timeouts::Connections},
@@ -128,7 +132,7 @@ impl<G: Gateway> Context<G> {
     /// before each step of a request, whose body may arrive long after its authorization.
     pub(crate) fn stricter_acl_mode<T>(
         &self,
-        parts: &Parts,
+        route: &Route,
     ) -> impl Future<Output = Result<T, HttpError>> {
         const WHY: &str =
             "this server has learned of a stricter ACL mode during the request; repeat the request";
@@ -136,7 +140,7 @@ impl<G: Gateway> Context<G> {
         std::future::poll_fn(move |_| {
             let has_risen = self.acl_resolver.mode() > admitted_under && !self.info.is_client;
             // That request is what brings the mode.
-            if has_risen && !parts.uri.path().starts_with("/v1/agent/join/") {
+            if has_risen && route.family != Family::Join {
                 return std::task::Poll::Ready(Err(HttpError::internal(WHY)));
             }
             std::task::Poll::Pending
@@ -144,7 +148,12 @@ impl<G: Gateway> Context<G> {
     }
 
     /// Tells a client agent's resolver what the response to a forwarded request shows about a token.
-    pub(crate) async fn note_revocation(&self, parts: &Parts, status: StatusCode) {
+    pub(crate) async fn note_revocation(
+        &self,
+        target: &Target<'_>,
+        parts: &Parts,
+        status: StatusCode,
+    ) {
         let (Some(resolver), Some(_)) = (self.acl_resolver.enabled(), self.upstream.get()) else {
             return;
         };
@@ -155,12 +164,12 @@ impl<G: Gateway> Context<G> {
             Box::pin(resolver.note_refused(&self.gateway, &secret)).await;
         } else if status == StatusCode::OK
             && parts.method == Method::DELETE
-            && let Some(accessor) = parts.uri.path().strip_prefix("/v1/acl/token/")
+            && target.route.audit == Audit::Token
+            && let Some(accessor) = target.argument()
         {
             resolver.note_deleted(accessor);
         } else if status == StatusCode::OK
-            && parts.method == Method::POST
-            && parts.uri.path() == "/v1/acl/logout"
+            && target.route.audit == Audit::Logout
             && let Ok(params) = Params::parse(parts.uri.query())
         {
             resolver.note_logout(&self.token(parts, &params));

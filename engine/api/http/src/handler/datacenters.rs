@@ -18,7 +18,7 @@ use super::{
     call::{Call, Outcome, decode},
     context::Context,
     forward::{Destination, relay},
-    refused_tokens::{NO_SUCH_SECRET, reads_own_token},
+    refused_tokens::NO_SUCH_SECRET,
     request::Request,
     route::Replicated,
 };
@@ -61,11 +61,12 @@ pub(crate) fn forward_erased<'a>(
         let token = context.token(parts, &Params::parse(parts.uri.query())?);
         let token = wan.outgoing_token(&context.gateway, &token).await?;
         // The anonymous token stands in for a missing or a local one, and is not the caller's own.
-        let token = if token == curia_acl::ANONYMOUS_SECRET && reads_own_token(parts) {
-            NO_SUCH_SECRET
-        } else {
-            token
-        };
+        let token =
+            if token == curia_acl::ANONYMOUS_SECRET && request.target.route.reads_own_token() {
+                NO_SUCH_SECRET
+            } else {
+                token
+            };
         let mut token = HeaderValue::from_bytes(token.as_bytes())
             .map_err(|_| curia_gateway::auth::token_not_found())?;
         token.set_sensitive(true);

@@ -20,6 +20,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use super::{
     cached::{AgeLimits, X_CACHE},
     context::Context,
+    route::Family,
 };
 use crate::{
     connection::socket::Connection,
@@ -185,11 +186,15 @@ async fn keep(
 
 /// Drops results after the response to a forwarded request, on an agent that resolves no tokens. The next
 /// ACL index would do so too, but the servers may be lost before it arrives.
-pub(super) fn note_response(lists: &Lists, request: &LinkRequest, status: StatusCode) {
+pub(super) fn note_response(
+    lists: &Lists,
+    family: Family,
+    request: &LinkRequest,
+    status: StatusCode,
+) {
     if status == StatusCode::FORBIDDEN {
         lists.outage.remove_token(Interface::Http, token(request));
-    } else if status == StatusCode::OK && !request.is_read && request.target.starts_with("/v1/acl/")
-    {
+    } else if status == StatusCode::OK && !request.is_read && family == Family::Acl {
         lists.outage.clear(Interface::Http);
     }
 }
@@ -257,10 +262,15 @@ mod tests {
         assert!(offer(&read, 200, short()) && !offer(&read, 200, long));
 
         assert!(offer(&read, 200, short()) && offer(&other, 200, short()));
-        note_response(&lists, &request("/b", "t"), StatusCode::FORBIDDEN);
+        note_response(
+            &lists,
+            Family::Other,
+            &request("/b", "t"),
+            StatusCode::FORBIDDEN,
+        );
         assert!(!has(&read) && has(&other));
         let logout = LinkRequest::new(Method::POST, "/v1/acl/logout".into());
-        note_response(&lists, &logout, StatusCode::OK);
+        note_response(&lists, Family::Acl, &logout, StatusCode::OK);
         assert!(!has(&other));
     }
 }

@@ -136,7 +136,7 @@ pub(crate) async fn relay(
     if let Some(audited) = request.audited().filter(|_| route.audit == Audit::Logout) {
         Box::pin(audited.identify()).await;
     }
-    let replaced = match context.refused_token(parts) {
+    let replaced = match context.refused_token(route, parts) {
         Some(secret) => Box::pin(context.replace_token(parts, &secret)).await,
         None => None,
     };
@@ -153,9 +153,11 @@ pub(crate) async fn relay(
         }
     };
     if response.status() == StatusCode::FORBIDDEN {
-        Box::pin(context.note_unknown_token(parts, response.body_mut())).await?;
+        Box::pin(context.note_unknown_token(route, parts, response.body_mut())).await?;
     }
-    context.note_revocation(parts, response.status()).await;
+    context
+        .note_revocation(request.target, parts, response.status())
+        .await;
     if let (Some(audited), StatusCode::OK) = (request.audited(), response.status()) {
         Box::pin(audit::name_written(
             audited,
@@ -327,7 +329,7 @@ impl Relay<'_> {
             && let Some(lists) = lists
             && !context.acl_resolver.is_enabled()
         {
-            fallbacks::note_response(lists, &request, response.status());
+            fallbacks::note_response(lists, self.route.family, &request, response.status());
         }
         Ok(answer)
     }

@@ -16,16 +16,15 @@ use http::{HeaderValue, request::Parts};
 use wire::{Failure, FailureKind, RefusalCode, Token};
 
 use super::{
-    context::Context, datacenters::target, native::NativeCaller, outgoing_token::must_stay_local,
+    context::Context,
+    datacenters::target,
+    native::NativeCaller,
+    outgoing_token::must_stay_local,
+    route::{Family, Route},
 };
 use crate::{auth, request::params::Params};
 
 pub(super) const NO_SUCH_SECRET: &str = "<refused>";
-
-/// Whether a request reads its own token.
-pub(super) fn reads_own_token(parts: &Parts) -> bool {
-    parts.uri.path() == "/v1/acl/token/self"
-}
 
 /// Whether a request itself presents the anonymous token's secret.
 fn presents_anonymous(parts: &Parts) -> bool {
@@ -53,16 +52,16 @@ impl<G: Gateway> Context<G> {
 
     /// The request's token, if it did not exist when this agent last heard of it, or if the request reads its own token
     /// and has none that a server knows.
-    pub(super) fn refused_token(&self, parts: &Parts) -> Option<String> {
+    pub(super) fn refused_token(&self, route: &Route, parts: &Parts) -> Option<String> {
         self.with_forwarded_token(parts, |resolver, secret| {
-            if reads_own_token(parts)
+            if route.reads_own_token()
                 && (secret == ANONYMOUS_SECRET && !presents_anonymous(parts)
                     || must_stay_local(&self.info, secret))
             {
                 return Some(NO_SUCH_SECRET.to_owned());
             }
             // These need no token, and must not wait for a leader.
-            let is_status = parts.uri.path().starts_with("/v1/status/");
+            let is_status = route.family == Family::Status;
             (!is_status && resolver.is_unknown(secret)).then(|| secret.to_owned())
         })
     }
@@ -83,13 +82,12 @@ impl<G: Gateway> Context<G> {
     /// Remembers the request's token if `refusal`, the body of a 403, says that it does not exist.
     pub(super) async fn note_unknown_token(
         &self,
+        route: &Route,
         parts: &Parts,
         refusal: &mut LinkBody,
     ) -> Result<(), LinkError> {
         // These routes may give that error for a token that the request or a prepared query names.
-        let path = parts.uri.path();
-        if path.starts_with("/v1/query/") || path.starts_with("/v1/acl/") && !reads_own_token(parts)
-        {
+        if matches!(route.family, Family::Query | Family::Acl) && !route.reads_own_token() {
             return Ok(());
         }
         let may_look_up = |_: &AclResolver, secret: &str| {

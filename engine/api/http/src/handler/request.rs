@@ -10,7 +10,7 @@ use curia_gateway::{
 };
 use http::{HeaderValue, StatusCode, request::Parts};
 
-use super::{admit::Admitted, audit, context::Context, route::Target};
+use super::{admit::Admitted, audit, context::Context, route::{Family, Target}};
 use crate::{
     auth::{Principal, Purpose, Rights, presented_token},
     connection::{
@@ -185,7 +185,7 @@ impl<'r, G: Gateway> Request<'r, G> {
         let query = self.parts.uri.query().unwrap_or_default();
         query.split('&').any(|pair| pair == "audited")
             && !self.parts.method.is_safe()
-            && self.parts.uri.path().starts_with("/v1/kv/")
+            && self.target.route.family == Family::Key
     }
 
     /// Notes the effect that `reply` shows. It gives the response to a write its index, which the audit log of a client

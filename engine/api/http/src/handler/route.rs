@@ -81,6 +81,8 @@ pub(crate) enum Family {
     Query,
     Snapshot,
     Status,
+    Acl,
+    Join,
     Other,
 }
 
@@ -159,6 +161,10 @@ impl Route {
     #[inline]
     pub(crate) fn is_served(&self) -> bool {
         !self.methods.is_empty()
+    }
+
+    pub(crate) fn reads_own_token(&self) -> bool {
+        self.audit == Audit::OwnToken
     }
 
     /// Whether only the agent that receives the request can answer it.

@@ -71,18 +71,11 @@ pub(super) fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError>
     Ok(())
 }
 
-fn owned(key: Cow<'_, [u8]>) -> Bytes {
-    match key {
-        Cow::Borrowed(key) => Bytes::copy_from_slice(key),
-        Cow::Owned(key) => key.into(),
-    }
-}
-
 /// Answers one request about a key, whose method is GET, PUT or DELETE.
 pub(crate) async fn answer<G: Gateway>(
     request: &Request<'_, G>,
     body: &mut Upload,
-    key: Cow<'_, [u8]>,
+    key: &[u8],
 ) -> Outcome<G> {
     let (context, parts) = (request.context, request.parts);
     let params = Params::of(parts, Some(&context.info.datacenter), params::OF_KEYS)?
@@ -94,24 +87,24 @@ pub(crate) async fn answer<G: Gateway>(
     }
     match parts.method {
         Method::PUT => {
-            let put = parse_put(&key, &params)?;
+            let put = parse_put(key, &params)?;
             let limit = BodyLimit::of_value(&context.limits());
             request.acquire_for_body(body, limit)?;
             let principal = request.resolve_token(&params).await?;
-            auth::must_change(&principal, KvVerb::Set, &key)?;
+            auth::must_change(&principal, KvVerb::Set, key)?;
             let value = request.read_permitted_body(body, limit).await?;
-            let written = write(context, &key, &put, &value).await?;
+            let written = write(context, key, &put, &value).await?;
             let reply = written_reply(&written, context.style(params.pretty));
             Ok(reply.modify_index(modify_index(context, put.verb, &written)))
         }
         Method::DELETE => {
             request.acquire(false)?;
             let principal = request.resolve_token(&params).await?;
-            let delete = parse_delete(&key, &params)?;
-            auth::must_change(&principal, delete.verb, &key)?;
+            let delete = parse_delete(key, &params)?;
+            auth::must_change(&principal, delete.verb, key)?;
             let written = match delete.verb {
-                KvVerb::DeleteTree => Box::pin(delete_tree(request, &principal, &key)).await?,
-                _ => write(context, &key, &delete, b"").await?,
+                KvVerb::DeleteTree => Box::pin(delete_tree(request, &principal, key)).await?,
+                _ => write(context, key, &delete, b"").await?,
             };
             Ok(written_reply(&written, context.style(params.pretty)))
         }
@@ -130,19 +123,19 @@ pub(crate) async fn answer<G: Gateway>(
 
 async fn get<G: Gateway>(
     request: &Request<'_, G>,
-    key: Cow<'_, [u8]>,
+    key: &[u8],
     params: &Params<'_>,
     asked: ReadOptions,
 ) -> Outcome<G> {
     let context = request.context;
     let page = Page::parse(params)?;
     let many = params.keys || params.recurse || page.is_range();
-    check_key(&key, many)?;
+    check_key(key, many)?;
     let mut principal = request.caller(params).await?;
-    must_read(context, &principal, &key, many)?;
-    let mut hides = many && !principal.may_read_prefix(&key);
+    must_read(context, &principal, key, many)?;
+    let mut hides = many && !principal.may_read_prefix(key);
     let prefix_length = key.len();
-    let key = owned(key);
+    let key = Bytes::copy_from_slice(key);
     let mut body = if many {
         page.query(params, key, hides)
     } else {
@@ -274,21 +267,21 @@ fn one_row<R: RowStream>(batch: R::Batch, at: usize, is_raw: bool, style: Style)
 /// Watches one key, or the keys with a prefix.
 async fn watch<G: Gateway>(
     request: &Request<'_, G>,
-    prefix: Cow<'_, [u8]>,
+    prefix: &[u8],
     params: &Params<'_>,
     begin: Begin,
 ) -> Outcome<G> {
     let context = request.context;
     let many = !watch::is_exact(params);
-    check_key(&prefix, many)?;
+    check_key(prefix, many)?;
     let principal = request.caller(params).await?;
-    must_read(context, &principal, &prefix, many)?;
+    must_read(context, &principal, prefix, many)?;
     let rights = request.rights(params);
     watch::watch(
         context,
         request.connection,
         rights,
-        owned(prefix),
+        Bytes::copy_from_slice(prefix),
         params,
         begin,
     )
