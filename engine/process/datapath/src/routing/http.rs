@@ -1,6 +1,6 @@
 //! Starts the tasks of the HTTP service on the router.
 //!
-//! The handlers are generic over the gateway, so each crate that starts such a task compiles them. These functions are
+//! The hot handlers are generic over the gateway, so each crate that starts such a task compiles them. These functions are
 //! not generic, so only this crate does.
 
 use std::{future::poll_fn, net::SocketAddr, pin::pin, ptr};
