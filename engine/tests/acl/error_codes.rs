@@ -62,6 +62,19 @@ fn check_transactions(agent: &Server, narrow: &str) {
         ops.push(&node);
         check(&ops);
     }
+    // The error is truncated after the key's `exists`.
+    let long = json!({"KV": {"Verb": "get", "Key": "a".repeat(4082) + "\" existszz"}});
+    let verb = json!({"KV": {"Verb": "x\" doesn't exist", "Key": "k"}});
+    let orphan = json!({"Service": {"Verb": "set", "Node": "none", "Service": {"Service": "w"}}});
+    for (ops, codes) in [
+        (json!([long, node]), "0=other"),
+        (json!([verb]), "0=other"),
+        (json!([orphan]), "0=not-found"),
+    ] {
+        let answer = put(agent, "/v1/txn", ROOT, ops.to_string());
+        let found = answer.header("x-curia-txn-errors");
+        assert_eq!(found, codes, "{}", answer.text());
+    }
 }
 
 #[test]

@@ -151,6 +151,8 @@ fn two_datacenters_serve_each_other_and_go_on_alone_through_a_cut() {
     until(200, UNREACHABLE, || get(two, "/v1/acl/replication", ""));
     for server in &dc2.servers {
         until(500, UNREACHABLE, || get(server, "/v1/kv/a?dc=dc1", ROOT));
+        let refused = put(server, "/v1/kv/a?dc=dc1", ROOT, "");
+        assert_eq!(refused.header("x-curia-error"), "datacenter-unreachable");
     }
     curia(two, ROOT, &["force-leave", "-wan", "s1.dc1"]);
     for server in &dc2.servers {

@@ -25,6 +25,8 @@ pub enum ErrorCode {
     ServerRemoved,
     /// The datacenter is unknown.
     UnknownDatacenter,
+    /// No server of the datacenter responds, so nothing was sent.
+    DatacenterUnreachable,
     /// The route needs ACLs, which are off.
     AclDisabled,
     /// The request's write was applied before the failure.
@@ -81,6 +83,7 @@ impl ErrorCode {
             Self::NoServers,
             Self::ServerRemoved,
             Self::UnknownDatacenter,
+            Self::DatacenterUnreachable,
             Self::AclDisabled,
             Self::WriteApplied,
         ];
@@ -118,6 +121,7 @@ impl ErrorCode {
             Self::NoServers => "no-servers",
             Self::ServerRemoved => "server-removed",
             Self::UnknownDatacenter => "unknown-datacenter",
+            Self::DatacenterUnreachable => "datacenter-unreachable",
             Self::AclDisabled => "acl-disabled",
             Self::WriteApplied => "write-applied",
         }
@@ -130,6 +134,10 @@ fn no_route(text: &str) -> Option<ErrorCode> {
         (texts::NO_SERVERS, ErrorCode::NoServers),
         (texts::SERVER_REMOVED, ErrorCode::ServerRemoved),
         (texts::NO_PATH_TO_DATACENTER, ErrorCode::UnknownDatacenter),
+        (
+            texts::DATACENTER_UNREACHABLE,
+            ErrorCode::DatacenterUnreachable,
+        ),
     ];
     let mut codes = starts.into_iter();
     codes.find_map(|(start, code)| text.starts_with(start).then_some(code))
@@ -137,7 +145,8 @@ fn no_route(text: &str) -> Option<ErrorCode> {
 
 fn needs_level(text: &str) -> Option<ErrorCode> {
     let code = ErrorCode::Refusal(RefusalCode::NeedsLevel);
-    text.contains(texts::NEEDS_LEVEL).then_some(code)
+    // Other refusals may quote a user's text.
+    (text.ends_with(texts::NEEDS_LEVEL) && !text.contains('"')).then_some(code)
 }
 
 /// The value of [`TXN_ERRORS_HEADER`] for the positions and codes of the failed operations.
@@ -171,8 +180,8 @@ mod tests {
     #[test]
     fn a_response_without_a_header_gets_the_code_of_its_text() {
         let closed = "Permission denied: ACL bootstrap no longer allowed (reset index: 7)";
-        let level =
-            "raft apply failed: a TTL needs feature level 10, and the cluster is at level 9";
+        let level = "raft apply failed: a TTL needs feature level 10, and the cluster is at level 9; upgrade and start \
+             all servers, or remove those that are gone, and end any hold of the level";
         let applied =
             "the write was applied, but its result cannot be read back: No cluster leader";
         for (status, text, name) in [
@@ -187,6 +196,7 @@ mod tests {
             (500, texts::SERVER_REMOVED, Some("server-removed")),
             (500, "No path to datacenter", Some("unknown-datacenter")),
             (500, level, Some("needs-level")),
+            (500, &format!("Missing check {level:?} registration"), None),
             (500, applied, None),
             (400, "No cluster leader", None),
         ] {

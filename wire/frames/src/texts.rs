@@ -31,6 +31,8 @@ pub const LOCK_DELAYED: &str = " due to lock delay";
 pub const MISSING_NODE: &str = "Missing node registration";
 /// The datacenter is unknown.
 pub const NO_PATH_TO_DATACENTER: &str = "No path to datacenter";
+/// No server of a known datacenter responds.
+pub const DATACENTER_UNREACHABLE: &str = "Remote DC has no server currently reachable";
 /// How the JSON result of a failed transaction begins.
 pub const FAILED_TXN: &[u8] = br#"{"Results":null"#;
 /// What precedes the response's body in the output of an HTTP check.
@@ -52,6 +54,7 @@ pub const SAVING_SNAPSHOTS: &str = "Consul Snapshot Agent Saving Snapshots";
 pub const TXN_ERRORS: &[(&str, &str, TxnErrorCode)] = &[
     (PERMISSION_DENIED, "", TxnErrorCode::PermissionDenied),
     (INVALID_SESSION, "", TxnErrorCode::InvalidSession),
+    (MISSING_NODE, "", TxnErrorCode::NotFound),
     ("failed to lock key ", LOCK_DELAYED, TxnErrorCode::LockDelay),
     ("failed to lock key ", "", TxnErrorCode::Conflict),
     ("failed to unlock key ", "", TxnErrorCode::Conflict),
@@ -85,8 +88,9 @@ pub const NO_LEADER: &str = "No cluster leader";
 pub const NO_SERVERS: &str = "No known Consul servers";
 /// How the errors of a server that is no longer a member begin.
 pub const SERVER_REMOVED: &str = "this server was removed from the cluster";
-/// What stands before the level in the refusal of a command that the cluster does not allow yet.
-pub const NEEDS_LEVEL: &str = " needs feature level ";
+/// How the refusal of a command that the cluster does not allow yet ends.
+pub const NEEDS_LEVEL: &str =
+    "; upgrade and start all servers, or remove those that are gone, and end any hold of the level";
 /// How the event of a server that has regained the quorum ends. The event of its loss has the same kind.
 pub const QUORUM_AGAIN: &str = "reaches a quorum again";
 

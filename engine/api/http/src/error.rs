@@ -44,6 +44,15 @@ impl HttpError {
         }
     }
 
+    /// Why the primary datacenter cannot take a write.
+    pub(crate) fn of_primary(why: String) -> Self {
+        let code = ErrorCode::of_text(500, &why);
+        Self {
+            code,
+            ..Self::internal(why)
+        }
+    }
+
     pub(crate) fn with_code(self, code: ErrorCode) -> Self {
         let code = Some(code);
         Self { code, ..self }

@@ -177,7 +177,7 @@ impl NoRoute {
     pub fn text(self) -> &'static str {
         match self {
             Self::Unknown => texts::NO_PATH_TO_DATACENTER,
-            Self::Unreachable => "Remote DC has no server currently reachable",
+            Self::Unreachable => texts::DATACENTER_UNREACHABLE,
         }
     }
 }

@@ -440,7 +440,7 @@ impl Clusters for World {
 
     fn attempt(&mut self) -> Result<Attempt, Failed> {
         self.send()?;
-        Ok(self.read_attempt().ok_or(Failed("no leader".to_owned()))?)
+        self.read_attempt().ok_or(Failed("no leader".to_owned()))
     }
 
     fn open(&mut self, attempt: &Attempt) -> Result<(), Failed> {

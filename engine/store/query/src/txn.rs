@@ -8,7 +8,7 @@ use curia_fsm::{TxnOutcome, TxnRow};
 use curia_state::KvRow;
 use curia_syntax::durations::print_duration;
 use serde::{Deserialize, Serialize};
-use wire::{TxnError, TxnErrorCode, texts};
+use wire::{TxnError, TxnErrorCode, limits, texts};
 
 use crate::{
     catalog::{ShownCheck, ShownNode, ShownService},
@@ -93,10 +93,18 @@ pub fn errors_of(body: &[u8]) -> Option<Vec<TxnError>> {
     let Failed { errors } = serde_json::from_slice(body).ok()?;
     let with_code = |FailedOp { op_index: op, what }| TxnError {
         op,
-        code: TxnErrorCode::of_text(&what),
+        code: code_of(&what),
         what,
     };
     Some(errors.into_iter().map(with_code).collect())
+}
+
+fn code_of(what: &str) -> TxnErrorCode {
+    if what.len() + char::MAX_LEN_UTF8 <= limits::MESSAGE_BYTES_MAX {
+        return TxnErrorCode::of_text(what);
+    }
+    // A truncated text ends in a user's key, which must not decide the code.
+    TxnErrorCode::of_text(&format!("{what}…"))
 }
 
 /// A key's remaining time to live as its row shows it, such as `29.5s`.
@@ -145,7 +153,7 @@ mod tests {
         txn_catalog::{MixedOp, MixedTxn},
     };
     use curia_state::records::{Check, Node, Service};
-    use wire::{Index, Term, limits};
+    use wire::{Index, Term};
 
     use super::*;
 

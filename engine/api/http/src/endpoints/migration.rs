@@ -29,7 +29,7 @@ pub(crate) async fn attempt(call: &mut Call<'_>) -> Outcome {
     Ok(reply(call, &attempt).meta(meta))
 }
 
-pub(crate) async fn open(call: &mut Call<'_>) -> Outcome {
+async fn open(call: &mut Call<'_>) -> Outcome {
     let gateway = &call.context.gateway;
     let attempt: Attempt = serde_json::from_slice(&call.body().await?)
         .map_err(|error| HttpError::bad(format!("Request decode failed: {error}")))?;

@@ -268,10 +268,6 @@ pub(crate) static TRUNCATED: &[Route] = routes! {
         "/v1/agent/health/service/id" [GET] Global(Operator, Write) => agent::health_by_id;
         "/v1/agent/health/service/name" [GET] Global(Operator, Write) => agent::health_by_name;
     }
-    MIGRATION {
-        "/v1/operator/migration/snapshot" [PUT] Global(Acl, Write) => migration::open;
-        "/v1/operator/migration/standby" [PUT DELETE] Global(Acl, Write) => migration::open;
-    }
 };
 
 /// The groups that own all paths at and below their pattern. An unknown one has the group's rules, and no method.

@@ -196,7 +196,7 @@ pub(crate) async fn route_write<'c>(
             "{primary} is now another cluster"
         )))),
         Starting | Following | CutOff | PrimaryReplaced => {
-            wan.state.primary().map_err(HttpError::internal)?;
+            wan.state.primary().map_err(HttpError::of_primary)?;
             Ok(Some(primary))
         }
     }

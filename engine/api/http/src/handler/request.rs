@@ -10,7 +10,12 @@ use curia_gateway::{
 };
 use http::{HeaderValue, StatusCode, request::Parts};
 
-use super::{admit::Admitted, audit, context::Context, route::{Family, Target}};
+use super::{
+    admit::Admitted,
+    audit,
+    context::Context,
+    route::{Family, Target},
+};
 use crate::{
     auth::{Principal, Purpose, Rights, presented_token},
     connection::{

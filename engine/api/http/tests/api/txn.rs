@@ -20,22 +20,25 @@ fn row(key: &'static str, value: &'static str) -> KvRow {
 }
 
 #[test]
-fn every_verb_reaches_the_cluster_as_it_was_asked() {
+fn every_verb_reaches_the_cluster_with_the_fields_that_it_takes() {
     let server = Server::start();
     let ops = [
-        ("set", "Kv(Set)"),
-        ("cas", "Kv(Cas)"),
-        ("lock", "Kv(Lock)"),
-        ("unlock", "Kv(Unlock)"),
-        ("get", "Get"),
-        ("get-or-empty", "GetOrEmpty"),
-        ("get-tree", "GetTree"),
-        ("check-index", "CheckIndex"),
-        ("check-session", "CheckSession"),
-        ("check-not-exists", "CheckNotExists"),
-        ("delete", "Kv(Delete)"),
-        ("delete-tree", "Kv(DeleteTree)"),
-        ("delete-cas", "Kv(DeleteCas)"),
+        ("set", "Kv(Set) k=v1 flags 4 index 0 session "),
+        ("cas", "Kv(Cas) k=v1 flags 4 index 5 session "),
+        ("lock", "Kv(Lock) k=v1 flags 4 index 0 session s"),
+        ("unlock", "Kv(Unlock) k=v1 flags 4 index 0 session s"),
+        ("get", "Get k= flags 0 index 0 session "),
+        ("get-or-empty", "GetOrEmpty k= flags 0 index 0 session "),
+        ("get-tree", "GetTree k= flags 0 index 0 session "),
+        ("check-index", "CheckIndex k= flags 0 index 5 session "),
+        ("check-session", "CheckSession k= flags 0 index 0 session s"),
+        (
+            "check-not-exists",
+            "CheckNotExists k= flags 0 index 0 session ",
+        ),
+        ("delete", "Kv(Delete) k= flags 0 index 0 session "),
+        ("delete-tree", "Kv(DeleteTree) k= flags 0 index 0 session "),
+        ("delete-cas", "Kv(DeleteCas) k= flags 0 index 5 session "),
     ];
     let body: Vec<_> = ops
         .iter()
@@ -51,11 +54,7 @@ fn every_verb_reaches_the_cluster_as_it_was_asked() {
         answer.text(),
         r#"{"Results":[{"KV":{"LockIndex":0,"Key":"k","Flags":7,"Value":null,"CreateIndex":3,"ModifyIndex":9}}],"Errors":null}"#
     );
-    let wanted: Vec<_> = ops
-        .iter()
-        .map(|(_, verb)| format!("{verb} k=v1 flags 4 index 5 session s"))
-        .collect();
-    assert_eq!(server.state().txns, wanted);
+    assert_eq!(server.state().txns, ops.map(|(_, wanted)| wanted));
 }
 
 /// Go's JSON decoder matches field names in any case, and clients rely on it: py-consul writes its bodies in
@@ -63,12 +62,17 @@ fn every_verb_reaches_the_cluster_as_it_was_asked() {
 #[test]
 fn fields_in_lower_case_are_the_same_fields() {
     let server = Server::start();
-    let op = json!({"kv": {"verb": "set", "key": "k", "value": "djE=", "flags": 4, "index": 5, "session": "s"}});
-    let answer = server.put("/v1/txn", json!([op]).to_string());
+    let ops = ["cas", "lock"].map(|verb| {
+        json!({"kv": {"verb": verb, "key": "k", "value": "djE=", "flags": 4, "index": 5, "session": "s"}})
+    });
+    let answer = server.put("/v1/txn", json!(ops).to_string());
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert_eq!(
         server.state().txns,
-        ["Kv(Set) k=v1 flags 4 index 5 session s"]
+        [
+            "Kv(Cas) k=v1 flags 4 index 5 session ",
+            "Kv(Lock) k=v1 flags 4 index 0 session s"
+        ]
     );
     // A `PascalCase` serializer spells the field this way, and Consul 1.8.7 accepts it.
     let op = json!({"Kv": {"Verb": "set", "Key": "k"}});

@@ -46,11 +46,10 @@ impl Shard {
 #[cold]
 fn needs_level(feature: Feature, level: u32) -> Failure {
     let why = format!(
-        "{}{}{}, and the cluster is at level {level}; upgrade and start all servers, or remove \
-         those that are gone, and end any hold of the level",
+        "{} needs feature level {}, and the cluster is at level {level}{}",
         feature.subject(),
-        texts::NEEDS_LEVEL,
-        feature.level()
+        feature.level(),
+        texts::NEEDS_LEVEL
     );
     Failure {
         refusal: wire::RefusalCode::NeedsLevel,

@@ -158,7 +158,7 @@ pub(crate) async fn logout(call: &mut Call<'_>) -> Outcome {
                 return Err(HttpError::new(StatusCode::CONFLICT, why));
             }
             Starting | Following | CutOff => {
-                wan.state.primary().map_err(HttpError::internal)?;
+                wan.state.primary().map_err(HttpError::of_primary)?;
                 return call
                     .forward(bytes::Bytes::new(), &wan.state.own.primary)
                     .await;

@@ -256,9 +256,14 @@ async fn put<G: Gateway>(
 
 /// The error of an operation that is wrong in any state. An overlong session has the text of one that does not exist.
 fn invalid(at: usize, what: String) -> TxnError {
+    let code = if what.starts_with(wire::texts::INVALID_SESSION) {
+        wire::TxnErrorCode::InvalidSession
+    } else {
+        wire::TxnErrorCode::Other
+    };
     TxnError {
         op: at as u32,
-        code: wire::TxnErrorCode::of_text(&what),
+        code,
         what,
     }
 }
