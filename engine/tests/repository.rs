@@ -212,7 +212,8 @@ fn error_types(code: &str) -> Vec<&str> {
 
 /// The second of the type arguments with which `code` begins.
 fn second_argument(code: &str) -> Option<&str> {
-    let (mut depth, mut start) = (0, None);
+    let mut depth = 0;
+    let mut start = None;
     for (at, letter) in code.char_indices() {
         match letter {
             '>' if code[..at].ends_with('-') => {}

@@ -54,7 +54,8 @@ fn a_session_lasts_two_ttls_and_a_renewal_moves_no_index() {
 fn a_lock_in_its_delay_is_false_and_no_error() {
     let group = Group::formed(1, &[]);
     let server = &group[0];
-    let (a, b) = (session(server, "{}"), session(server, "{}"));
+    let a = session(server, "{}");
+    let b = session(server, "{}");
     let info = server.get_ok(&format!("/v1/session/info/{a}")).json();
     assert_eq!(info[0]["LockDelay"], 15_000_000_000u64);
     server.put_true(&format!("/v1/kv/k?acquire={a}"), "");

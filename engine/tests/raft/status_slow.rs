@@ -182,7 +182,9 @@ fn a_heavy_client_behind_a_client_agent_is_named_to_those_who_may_see_its_token(
     // Several readers without pauses, so that the client is heavy on a busy machine too.
     let reading = Arc::new(());
     let readers = [(); 8].map(|()| {
-        let (http, listing, reading) = (agent.http(), listing.clone(), Arc::downgrade(&reading));
+        let http = agent.http();
+        let listing = listing.clone();
+        let reading = Arc::downgrade(&reading);
         thread::spawn(move || {
             while reading.strong_count() > 0 {
                 assert_eq!(http.get(&listing).unwrap().status, 200);

@@ -100,7 +100,9 @@ impl<'a> TxnOp<'a> {
         if !matches!(self.args, TxnArgs::None) && !self.verb.has_args() {
             return Err(InvalidOp::WrongArgs);
         }
-        let (key, value, flags) = (self.key, self.value, self.flags);
+        let key = self.key;
+        let value = self.value;
+        let flags = self.flags;
         let pair = KvPair { key, value, flags };
         let prefix = key;
         let session = self.session;

@@ -273,7 +273,8 @@ impl Cluster {
         };
         let nodes = Vec::from_iter((0..servers).map(node));
         let server = |node: &Node| {
-            let (binary, home) = (product.binary(), scratch.path());
+            let binary = product.binary();
+            let home = scratch.path();
             let agent = Agent::new(binary, home, &node.name(), node.ip.into(), Vec::new());
             Server::Local(agent)
         };

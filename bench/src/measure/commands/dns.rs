@@ -77,7 +77,8 @@ pub fn run(options: &Options) -> Result<()> {
     }
     let mut products = vec![options.products.curia()?];
     products.extend(options.products.consul()?);
-    let (flags, services) = (&options.products.flags, options.services);
+    let flags = &options.products.flags;
+    let services = options.services;
     let mut run = Run::new(&options.common, "dns")?;
     let mut subjects = Vec::new();
     for (at, product) in products.iter().enumerate() {
@@ -96,7 +97,8 @@ pub fn run(options: &Options) -> Result<()> {
             })?;
             let label = cells! { "scenario" => scenario.name(), "in flight" => in_flight };
             for (product, slices) in products.iter().zip(&measured) {
-                let (subject, figures) = (product.name(), Figures::of(slices));
+                let subject = product.name();
+                let figures = Figures::of(slices);
                 let tag = format!("{subject}-{name}");
                 run.progress
                     .line(format!("{tag}: {}/s", optional(figures.rate)));

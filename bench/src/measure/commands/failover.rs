@@ -242,7 +242,8 @@ pub fn run(options: &Options) -> Result<()> {
         ));
     }
     let mut run = Run::new(&options.common, "failover")?;
-    let (flags, shape) = (options.server.flags.or_cluster_key(), options.shape.shape());
+    let flags = options.server.flags.or_cluster_key();
+    let shape = options.shape.shape();
     let mut subject = run.subject(0, &product, &flags, options.servers, protocol, shape)?;
     subject.fill(&mut run.progress)?;
     let home = Scratch::create(run.site.data_dir(), "agent", false)?;

@@ -71,7 +71,8 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     options.ladder.check()?;
     let product = options.measured.product()?;
-    let (shape, flags) = (options.shape.shape(), &options.server.flags);
+    let shape = options.shape.shape();
+    let flags = &options.server.flags;
     let mut run = Run::new(&options.common, "commit-latency")?;
     run.note(format!("{shape}."));
     if matches!(product, Product::Curia(_)) {
@@ -127,8 +128,10 @@ fn measure(
     subject: &mut Subject,
     in_flight: usize,
 ) -> Result<()> {
-    let (ladder, shape) = (&options.ladder, options.shape.shape());
-    let (label, servers) = (subject.label(), subject.cluster().nodes().len());
+    let ladder = &options.ladder;
+    let shape = options.shape.shape();
+    let label = subject.label();
+    let servers = subject.cluster().nodes().len();
     let title = format!("{servers} servers, {label}, {in_flight} in flight");
     run.progress.say(&title);
     let rung = ladder.slice(in_flight, ladder.rounds);

@@ -54,7 +54,8 @@ pub struct Options {
 
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
-    let (product, flags) = (options.measured.product()?, Flags::default());
+    let product = options.measured.product()?;
+    let flags = Flags::default();
     let mut shape = options.shape.shape();
     shape.keys = options.load;
     let mut run = Run::new(&options.common, "memory")?;

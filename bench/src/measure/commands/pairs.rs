@@ -88,7 +88,8 @@ pub fn run(options: &Options) -> Result<()> {
     };
     let flags = [&options.before_flags, &options.after_flags]
         .map(|own| own.as_ref().unwrap_or(&options.server.flags));
-    let (shape, servers) = (options.shape.shape(), options.servers);
+    let shape = options.shape.shape();
+    let servers = options.servers;
     let mut run = Run::new(&options.common, "pairs")?;
     let mut subjects = Vec::new();
     for (at, product) in [before, after].iter().enumerate() {

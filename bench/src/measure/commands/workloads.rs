@@ -83,7 +83,8 @@ struct Measured {
 /// Runs it.
 pub fn run(options: &Options) -> Result<()> {
     let products = products(options)?;
-    let (flags, servers) = (&options.server.flags, options.servers);
+    let flags = &options.server.flags;
+    let servers = options.servers;
     let mut run = Run::new(&options.common, "workloads")?;
     run.report.about(ABOUT);
     run.report.setting(CURIA, flags);

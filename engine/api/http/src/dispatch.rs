@@ -28,7 +28,9 @@ pub(crate) fn answer<'a>(
     handler: CallHandler,
 ) -> LocalFuture<'a, Outcome> {
     Box::pin(async move {
-        let (context, parts, route) = (request.context, request.parts, request.target.route);
+        let context = request.context;
+        let parts = request.parts;
+        let route = request.target.route;
         let mut call = {
             let datacenter = (!route.ignores_dc).then_some(&*context.info.datacenter);
             let params = Params::of(parts, datacenter, route.decisive)?;

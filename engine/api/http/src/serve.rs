@@ -383,7 +383,8 @@ async fn answer<G: Gateway>(
     request: &Request<'_, G>,
     body: &mut Upload,
 ) -> Outcome<G> {
-    let (route, method) = (request.target.route, &request.parts.method);
+    let route = request.target.route;
+    let method = &request.parts.method;
     if request.admitted.is_write.get() {
         begin_write(request.connection, route)?;
     }

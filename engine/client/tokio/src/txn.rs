@@ -137,7 +137,8 @@ impl Txn {
         value: impl AsRef<[u8]>,
         flags: u64,
     ) -> Self {
-        let (key, value) = (key.as_ref(), value.as_ref());
+        let key = key.as_ref();
+        let value = value.as_ref();
         self.and(KeyOp::Put {
             pair: KvPair { key, value, flags },
             expected: None,

@@ -379,9 +379,10 @@ impl WanPool {
         if is_full(self) {
             self.members.retain(|_, it| it.status <= WanStatus::Failed);
         }
-        match is_full(self) {
-            true => Err(WanRefusal::Full),
-            false => Ok(()),
+        if is_full(self) {
+            Err(WanRefusal::Full)
+        } else {
+            Ok(())
         }
     }
 

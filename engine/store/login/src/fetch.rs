@@ -57,9 +57,10 @@ enum Cause {
 
 /// Fetches the keys now. Blocks.
 pub fn fetch(server: &KeyServer) -> Result<Vec<Key>, FetchError> {
-    let (field, keys) = match server.is_issuer {
-        true => ("OIDCDiscoveryURL", discover(server)),
-        false => ("JWKSURL", key_set(server, &server.url)),
+    let (field, keys) = if server.is_issuer {
+        ("OIDCDiscoveryURL", discover(server))
+    } else {
+        ("JWKSURL", key_set(server, &server.url))
     };
     keys.map_err(|cause| FetchError { field, cause })
 }
@@ -121,9 +122,10 @@ fn authorities(pem: &str) -> Result<Vec<Certificate>, Cause> {
             _ => None,
         },
     ));
-    match given.is_empty() {
-        true => Err(Cause::InvalidAuthority),
-        false => Ok(given),
+    if given.is_empty() {
+        Err(Cause::InvalidAuthority)
+    } else {
+        Ok(given)
     }
 }
 

@@ -230,7 +230,8 @@ fn record(run: &mut Run<'_>, peer: &'static str, rows: &[Row; 2], slices: &[Vec<
         run.report.latencies(row.tag(), slices);
     }
     let [ours, theirs] = slices;
-    let (servers, in_flight) = (rows[0].servers, rows[0].in_flight);
+    let servers = rows[0].servers;
+    let in_flight = rows[0].in_flight;
     let [our_rate, their_rate] = rows.each_ref().map(|row| number(row.rate));
     run.progress.line(format!(
         "{servers} servers, {in_flight} in flight: {our_rate}/s against {their_rate}/s"

@@ -37,7 +37,8 @@ fn write(
     let lock = || ledger.lock().expect("no writer panics");
     let mut timeline = Timeline::default();
     while !stop.load(Ordering::Relaxed) {
-        let (mut key, mut value) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut value = Vec::new();
         let mut ledger = lock();
         let ticket = ledger
             .next_put(slot, slots)

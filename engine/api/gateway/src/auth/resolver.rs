@@ -666,9 +666,10 @@ fn has_room_to_merge() -> bool {
 
 /// The token's principal, unless the token has expired.
 fn alive(bearer: &Rc<Bearer>) -> Result<Principal, Failure> {
-    match bearer.has_expired() {
-        true => Err(token_not_found()),
-        false => Ok(Principal(Some(Rc::clone(bearer)))),
+    if bearer.has_expired() {
+        Err(token_not_found())
+    } else {
+        Ok(Principal(Some(Rc::clone(bearer))))
     }
 }
 

@@ -30,7 +30,8 @@ const SKEW_S_MAX: u64 = 2;
 
 pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
-    let (context, params) = (call.context, &call.params);
+    let context = call.context;
+    let params = &call.params;
     let after = params.get("after").unwrap_or("0");
     let after_s = parse_uint(after).map_err(|_| {
         let after = quote(after);

@@ -38,7 +38,8 @@ struct ShownEvent {
 
 pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
-    let (context, params) = (call.context, &call.params);
+    let context = call.context;
+    let params = &call.params;
     let reports = survey(&context.gateway, Topic::Events).await?;
     let mut events = merged(reports.answered);
     let principal = call.resolve_token(params).await?;

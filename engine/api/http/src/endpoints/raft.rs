@@ -118,7 +118,8 @@ fn last_index(status: &ClusterStatus, member: &Member) -> u64 {
 /// `DELETE /v1/operator/raft/peer`.
 pub(crate) async fn remove_peer(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
-    let (gateway, params) = (&call.context.gateway, &call.params);
+    let gateway = &call.context.gateway;
+    let params = &call.params;
     let selector = match (params.get("id"), params.get("address")) {
         (Some(id), None) => Selector::NodeId(id.to_owned()),
         (None, Some(address)) => Selector::Address(address.to_owned()),
@@ -139,7 +140,8 @@ pub(crate) async fn remove_peer(call: &mut Call<'_>) -> Outcome {
 /// `POST /v1/operator/raft/transfer-leader`.
 pub(crate) async fn transfer_leader(call: &mut Call<'_>) -> Outcome {
     call.acquire(false)?;
-    let (gateway, params) = (&call.context.gateway, &call.params);
+    let gateway = &call.context.gateway;
+    let params = &call.params;
     let id = params.get("id").filter(|id| !id.is_empty());
     let target = id.map(|id| Selector::NodeId(id.to_owned()));
     let transferred = gateway.server()?.operate(Operation::Transfer(target)).await;

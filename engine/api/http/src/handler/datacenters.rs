@@ -136,7 +136,8 @@ pub(crate) async fn route_write<'c>(
     call: &mut Call<'c>,
     replicated: Replicated,
 ) -> Result<Option<&'c str>, HttpError> {
-    let (context, id) = (call.context, call.argument());
+    let context = call.context;
+    let id = call.argument();
     let kind = match replicated {
         Replicated::Object(kind) => kind,
         Replicated::TokenClone => Kind::Token,

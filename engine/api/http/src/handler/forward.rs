@@ -126,7 +126,8 @@ pub(crate) async fn relay(
     destination: &Destination,
     op: Option<KvOp>,
 ) -> Outcome {
-    let (context, route) = (request.context, request.target.route);
+    let context = request.context;
+    let route = request.target.route;
     let relay = Relay {
         info: &context.info,
         destination,

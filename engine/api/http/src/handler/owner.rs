@@ -49,7 +49,8 @@ pub(crate) fn refusal<G: Gateway>(
 }
 
 fn would_help<G: Gateway>(request: &Request<'_, G>) -> bool {
-    let (context, parts) = (request.context, request.parts);
+    let context = request.context;
+    let parts = request.parts;
     let Ok(params) = Params::parse(parts.uri.query()) else {
         return false;
     };

@@ -91,7 +91,8 @@ impl Shard {
 }
 
 fn unreadable(shard: ShardId, wanted: &WantedEntries, error: &LogError) -> Notice {
-    let (first, last) = (wanted.first, wanted.last);
+    let first = wanted.first;
+    let last = wanted.last;
     Notice::Warn(format!(
         "shard {shard}: entries {first} to {last} cannot be read for a follower: {error}"
     ))

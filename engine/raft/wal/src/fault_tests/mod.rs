@@ -55,7 +55,8 @@ pub struct Breach(pub String);
 impl Breach {
     /// The violation at this seed, bit or operation.
     pub fn at(self, at: impl Into<String>) -> Violation {
-        let (at, what) = (at.into(), self.0);
+        let at = at.into();
+        let what = self.0;
         Violation { at, what }
     }
 }

@@ -22,7 +22,8 @@ use crate::{
 const CLIENT_AGENTS: usize = 2;
 
 pub fn measure(membership: &mut Membership<'_>, old: &Product, shards: u16) -> Result<()> {
-    let (new, place) = (membership.product.clone(), membership.run.site.place());
+    let new = membership.product.clone();
+    let place = membership.run.site.place();
     let home = Scratch::create(place.data_dir, "upgrade", place.keep_data)?;
     let config = home.path().join("server.json");
     write_config(&config, None)?;

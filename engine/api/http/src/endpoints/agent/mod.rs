@@ -324,9 +324,10 @@ pub(crate) async fn service(call: &mut Call<'_>) -> Outcome {
         let request = AgentRequest::Service { id, hash, wait_ms };
         call.context.gateway.agent(request)
     };
-    let reply = match hash.is_empty() {
-        true => ask(hash).await,
-        false => while_connected(call, ask(hash), || ask(String::new())).await,
+    let reply = if hash.is_empty() {
+        ask(hash).await
+    } else {
+        while_connected(call, ask(hash), || ask(String::new())).await
     };
     replied(call, reply)
 }

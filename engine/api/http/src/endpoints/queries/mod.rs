@@ -57,7 +57,8 @@ pub(crate) async fn list_or_create(call: &mut Call<'_>) -> Outcome {
 pub(crate) async fn by_id(call: &mut Call<'_>) -> Outcome {
     let id = call.argument();
     // A name with a slash in it matches only this route.
-    let (executed, explained) = (id.strip_suffix("/execute"), id.strip_suffix("/explain"));
+    let executed = id.strip_suffix("/execute");
+    let explained = id.strip_suffix("/explain");
     if executed.or(explained).is_some()
         && let Some(reply) = call.refuse_other_methods(&[Method::GET])
     {
