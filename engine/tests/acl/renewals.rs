@@ -1,10 +1,10 @@
-//! Tests the round trips of a renewal at a follower.
+//! Tests the round trips of a renewal at a follower, and renewals that share a command.
 
-use std::{thread::sleep, time::Duration};
+use std::{collections::BTreeSet, thread::sleep, time::Duration};
 
 use curia_fsm::{
     records::RecordOp,
-    sessions::{SessionRequest, SessionVerb},
+    sessions::{RENEWED_AT_ONCE_MAX, SessionRequest, SessionVerb},
 };
 use curia_state::records::Session;
 use serde_json::json;
@@ -16,6 +16,7 @@ use crate::{
         check,
         frames::{Raw, frame},
         group::STEADY,
+        http::{self, Connection},
         server::Server,
         wait_for,
     },
@@ -101,4 +102,55 @@ fn a_follower_asks_its_leader_only_for_the_write_of_a_renewal() {
     let destroy = format!("/v1/session/destroy/{id}");
     assert!(acl::put(&group[1 - at], &destroy, &owner, "").is_true());
     assert_eq!(renew(follower, &owner).status, 404);
+}
+
+#[test]
+fn renewals_that_arrive_together_share_commands_and_keep_their_own_responses() {
+    let mut group = acl::guarded(1, json!({}));
+    let server = &mut group.servers[0];
+    acl::register_as_root(server, &json!({"Node": "n", "Address": "10.0.0.1"}));
+    let owner = acl::bearer(server, "owner", r#"session "n" { policy = "write" }"#);
+    let reader = acl::bearer(server, "reader", r#"session "n" { policy = "read" }"#);
+    let mut callers = Vec::new();
+    for number in 0..RENEWED_AT_ONCE_MAX + 20 {
+        let body =
+            json!({"Node": "n", "NodeChecks": [], "TTL": "1h", "Name": format!("<{number}>")});
+        let created = acl::put(server, "/v1/session/create", &owner, body.to_string()).json();
+        let id = created["ID"].as_str().unwrap();
+        let shown = acl::get(server, &format!("/v1/session/info/{id}"), ROOT).text();
+        let (token, status, text) = match number % 20 {
+            0 => (&reader, 403, "Permission denied".to_owned()),
+            1 => {
+                let destroy = format!("/v1/session/destroy/{id}");
+                assert!(acl::put(server, &destroy, &owner, "").is_true());
+                (&owner, 404, format!("Session id '{id}' not found"))
+            }
+            _ => (&owner, 200, shown),
+        };
+        let request = http::put(&acl::with(&format!("/v1/session/renew/{id}"), token), "");
+        let connection = Connection::connect(server.http_address());
+        callers.push((connection, request, status, text));
+    }
+    // After a long pause the server does not trust its own state, and each caller renews alone.
+    wait_for("renewals that share commands", || {
+        server.pause();
+        for (connection, request, ..) in &mut callers {
+            connection.send(request);
+        }
+        server.signal(libc::SIGCONT);
+        let mut indexes = BTreeSet::new();
+        for (connection, _, status, text) in &mut callers {
+            let response = connection.read();
+            assert_eq!(response.status, *status, "{}", response.text());
+            if *status == 200 {
+                assert_eq!(response.text(), *text);
+                indexes.insert(response.index());
+            } else {
+                assert!(response.text().starts_with(&**text), "{}", response.text());
+            }
+        }
+        check(indexes.len() <= callers.len() / 4, || {
+            format!("{indexes:?}")
+        })
+    });
 }

@@ -3,9 +3,9 @@
 use curia_fsm::{
     catalog::RegisterRequest,
     records::RecordOp,
-    sessions::{SessionRequest, SessionVerb, next_end_ms, sessions_are_to_begin},
+    sessions::{Renewals, SessionRequest, SessionVerb, next_end_ms, sessions_are_to_begin},
 };
-use curia_query::{RecordQuery, SessionQuery};
+use curia_query::renewable::{Renewable, RenewableQuery};
 use curia_shard::{ReadBody, Reply, Request, SnapshotConfig};
 use curia_state::{
     records::{Check, Service, Session},
@@ -23,6 +23,8 @@ use crate::counters::{Measured, measure};
 /// Each node has an instance with a check, and may have a session.
 const NODES: usize = 2048;
 const SERVICES: usize = 100;
+/// Renewals that arrive together.
+const RENEWED_TOGETHER: usize = 32;
 
 /// Consecutive numbers are far apart in key order.
 fn node(number: usize) -> String {
@@ -126,24 +128,23 @@ pub fn renewal() -> Measured {
         };
         command(SessionVerb::Create, session)
     });
-    let renewals = for_each_node(|number| command(SessionVerb::Renew, named(number)));
-    let queries = for_each_node(|number| {
-        RecordQuery::from(SessionQuery::Info {
-            id: session_id(number),
-        })
-    });
+    let ids = for_each_node(session_id);
+    let batches = || ids.chunks(RENEWED_TOGETHER).map(<[String]>::to_vec);
+    let queries = Vec::from_iter(batches().map(RenewableQuery));
+    let renewals = Vec::from_iter(batches().map(|ids| RecordOp::Renewals(Renewals { ids })));
     let mut cluster = filled();
     write(&mut cluster, &creations);
     let deadline_ms = start_ttls(&mut cluster);
     measure(NODES as u64, || {
-        for batch in queries.chunks(BATCH as usize) {
-            let reads = batch
-                .iter()
-                .map(|it| read(ReadMode::Stale, QueryBody::Record(it.encode())));
-            cluster.ask(reads, |reply| {
-                assert!(matches!(body(reply), ReadBody::Document(it) if it.text != "[]"));
-            });
-        }
+        let reads = queries
+            .iter()
+            .map(|query| read(ReadMode::Stale, QueryBody::Record(query.encode())));
+        cluster.ask(reads, |reply| {
+            let ReadBody::Document(mut result) = body(reply) else {
+                panic!("the lookup has no document");
+            };
+            assert!((0..RENEWED_TOGETHER).all(|_| Renewable::take(&mut result.text).is_some()));
+        });
         write(&mut cluster, &renewals);
         assert!(start_ttls(&mut cluster) > deadline_ms);
     })

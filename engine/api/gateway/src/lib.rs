@@ -22,6 +22,7 @@ pub mod metrics;
 pub mod node_meta;
 pub mod open_views;
 pub mod rate_limit;
+pub mod renewal_batches;
 pub mod restores;
 pub mod session_outbox;
 pub mod timed_rows;

@@ -117,6 +117,7 @@ impl<G: Gateway> HttpService<G> {
             lists: Rc::default(),
             sent_lists: Default::default(),
             endpoints_filter: Default::default(),
+            renewals: Default::default(),
             sender: Default::default(),
             uses_only_hyper: Cell::new(false),
             verifier: crate::handler::verifier::Verifier::new(),

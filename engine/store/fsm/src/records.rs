@@ -151,7 +151,7 @@ impl RecordOp {
             Self::Deregister(request) => packed(request),
             Self::Coordinates(request) => packed(request),
             Self::Session(request) => canonical_packed(request),
-            Self::Renewals(renewals) => packed(renewals),
+            Self::Renewals(renewals) => canonical_packed(renewals),
             Self::Tombstone(reap) => packed(reap),
             Self::Autopilot(request) => packed(request),
             Self::AclBootstrap(request) => packed(request),

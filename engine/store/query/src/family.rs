@@ -31,6 +31,8 @@ pub enum QueryFamily {
     Batch,
     /// The history of a key, and the usage of a prefix.
     Keys,
+    /// The sessions that are about to be renewed.
+    Renewable,
     /// Queries for other datacenters.
     Wan,
     /// The queries that clients can send too.
@@ -39,7 +41,7 @@ pub enum QueryFamily {
 
 /// The tags, in the order of the variants. The first that matches counts. A second byte is one that no
 /// [`WanQuery`](crate::wan::WanQuery) starts with, which is a string or a map.
-const TAGS: [(QueryFamily, &[u8]); 10] = [
+const TAGS: [(QueryFamily, &[u8]); 11] = [
     (QueryFamily::Outbox, &[0xc1, 0xc0]),
     (QueryFamily::Login, &[0xc1, 0xc1]),
     (QueryFamily::Position, &[0xc1, 0xc2]),
@@ -48,6 +50,7 @@ const TAGS: [(QueryFamily, &[u8]); 10] = [
     (QueryFamily::Endpoints, &[0xc1, 0xc5]),
     (QueryFamily::Batch, &[0xc1, 0xc6]),
     (QueryFamily::Keys, &[0xc1, 0xc8]),
+    (QueryFamily::Renewable, &[0xc1, 0xc9]),
     (QueryFamily::Wan, &[0xc1]),
     (QueryFamily::Record, &[]),
 ];
@@ -94,6 +97,7 @@ mod tests {
         login::LoginQuery,
         migration::MigrationQuery,
         outbox::OutboxQuery,
+        renewable::RenewableQuery,
         spanning::PositionQuery,
         wan::WanQuery,
     };
@@ -154,6 +158,11 @@ mod tests {
                 ShardQuery::Keys(keys.clone()),
                 body(keys.query(ReadMode::Default)),
                 b"\xc1\xc8\x81\xa7History\x82\xa3key\xc4\x01a\xa4from\x92\x01\x02",
+            ),
+            (
+                ShardQuery::Renewable(RenewableQuery(vec!["a".into()])),
+                RenewableQuery(vec!["a".into()]).encode(),
+                b"\xc1\xc9\x91\xa1a",
             ),
             (
                 ShardQuery::Wan(WanQuery::State),

@@ -43,6 +43,7 @@ pub mod login;
 pub mod migration;
 pub mod outbox;
 pub mod prepared;
+pub mod renewable;
 pub mod sessions;
 mod shard_query;
 pub mod shared;

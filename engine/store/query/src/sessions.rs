@@ -7,7 +7,7 @@ use curia_fsm::sessions;
 use curia_state::{
     Tables,
     index::Arg,
-    records::{ServiceCheck, Session},
+    records::{RecordRow, ServiceCheck, Session},
     schema::{SESSIONS_NODE, Sessions},
     table::TableDef,
 };
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Room that the JSON of most sessions fits into, bytes.
-const USUAL_DOCUMENT_BYTES: usize = 320;
+pub(crate) const USUAL_DOCUMENT_BYTES: usize = 320;
 
 /// A query on sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,9 +91,8 @@ impl SessionQuery {
     pub(crate) fn made(self, tables: &Tables) -> Made {
         let rows = match self {
             Self::Info { id } => {
-                let found = sessions::get(tables, &id).map(|session| Shown::new(session));
                 let mut document = Vec::with_capacity(USUAL_DOCUMENT_BYTES);
-                append(&found.as_slice(), &mut document);
+                append_info(sessions::get(tables, &id), &mut document);
                 return Made::Whole(document);
             }
             Self::Node { node } => {
@@ -104,6 +103,11 @@ impl SessionQuery {
         };
         Made::of(rows, |_, session, out| append(&Shown::new(session), out))
     }
+}
+
+/// Appends the result of [`SessionQuery::Info`].
+pub(crate) fn append_info(session: Option<&RecordRow<Session>>, out: &mut Vec<u8>) {
+    append(&session.map(|session| Shown::new(session)).as_slice(), out);
 }
 
 /// The subjects of a session that was added, removed or changed.

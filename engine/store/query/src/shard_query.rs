@@ -5,13 +5,14 @@ use curia_state::{Tables, table::TableDef};
 use wire::{Index, WireError};
 
 use crate::{
-    Document, QueryFamily, RecordQuery, Subject, TooLong,
+    Document, QueryFamily, RecordQuery, SessionQuery, Subject, TooLong,
     batch::BatchQuery,
     catalog::{self, EndpointsQuery, InventoryQuery},
     keys::KeysQuery,
     login::LoginQuery,
     migration::{self, MigrationQuery},
     outbox::{self, OutboxQuery},
+    renewable::RenewableQuery,
     spanning::PositionQuery,
     wan::WanQuery,
 };
@@ -43,6 +44,8 @@ pub enum ShardQuery {
     Batch(BatchQuery),
     /// One of `kv history` or `kv usage`, which only servers send.
     Keys(KeysQuery),
+    /// The lookup that precedes renewals.
+    Renewable(RenewableQuery),
 }
 
 impl ShardQuery {
@@ -56,6 +59,7 @@ impl ShardQuery {
                 let prefix = Bytes::copy_from_slice(body);
                 return Ok(Self::Position(PositionQuery { prefix }));
             }
+            QueryFamily::Renewable => return RenewableQuery::decode(body).map(Self::Renewable),
             QueryFamily::Outbox => rmp_serde::from_slice(body).map(Self::Outbox),
             QueryFamily::Login => rmp_serde::from_slice(body).map(Self::Login),
             QueryFamily::Inventory => rmp_serde::from_slice(body).map(Self::Inventory),
@@ -82,6 +86,7 @@ impl ShardQuery {
             Self::Migration(query) => query.begin(tables),
             Self::Endpoints(query) => query.plan().made(tables).begin(tables),
             Self::Batch(query) => query.begin(tables),
+            Self::Renewable(query) => query.begin(tables),
             Self::Keys(KeysQuery::Usage(query)) => query.begin(tables),
             Self::Keys(KeysQuery::History(_)) => unreachable!("a history is not in the tables"),
             Self::Position(_) => unreachable!("a position is not in the tables"),
@@ -98,6 +103,7 @@ impl ShardQuery {
             Self::Migration(_) => migration::subject(),
             Self::Inventory(_) | Self::Batch(_) => catalog::everything(),
             Self::Endpoints(query) => query.health().subject(),
+            Self::Renewable(_) => SessionQuery::List.subject(),
             // They wait only for their `min_index`.
             Self::Position(_) | Self::Keys(_) => Subject::table(curia_state::schema::Kvs::ID),
         }
@@ -114,6 +120,7 @@ impl ShardQuery {
             Self::Migration(_) => MigrationQuery::index(tables),
             Self::Inventory(_) | Self::Batch(_) => InventoryQuery::index(tables),
             Self::Endpoints(query) => query.health().index(tables),
+            Self::Renewable(_) => SessionQuery::List.index(tables),
             Self::Keys(_) => KeysQuery::index(tables),
             Self::Position(query) => query.index(tables),
         }

@@ -8,7 +8,7 @@
 //! separately: the response names the denied ones, and nothing is changed. A service that the same
 //! transaction registers counts with its new name.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, slice};
 
 use curia_acl::{Access, Resource};
 use curia_fsm::{
@@ -18,7 +18,7 @@ use curia_fsm::{
     sessions::{SessionRequest, SessionVerb},
     txn_catalog::{KvOp, MixedOp},
 };
-use curia_query::{AclQuery, RecordQuery};
+use curia_query::{AclQuery, RecordQuery, renewable::RenewableQuery};
 use curia_state::{
     locality,
     records::{Check, Service},
@@ -33,7 +33,7 @@ use super::{
     keys::check_key,
     own_reads::ask,
     principal::Principal,
-    renewals::is_renewable_here,
+    renewals::LocalSessions,
 };
 use crate::Cluster;
 
@@ -69,14 +69,10 @@ pub async fn check_command<G: Cluster>(
         }
         RecordOp::Session(SessionRequest { op, session }) => match op {
             SessionVerb::Create => write(Resource::Session, &session.node),
-            _ => existing_session(gateway, principal, *op, &session.id).await,
+            SessionVerb::Renew => renewals(gateway, principal, slice::from_ref(&session.id)).await,
+            SessionVerb::Destroy => existing_session(gateway, principal, &session.id).await,
         },
-        RecordOp::Renewals(renewals) => {
-            for id in &renewals.ids {
-                existing_session(gateway, principal, SessionVerb::Renew, id).await?;
-            }
-            Ok(())
-        }
+        RecordOp::Renewals(request) => renewals(gateway, principal, &request.ids).await,
         RecordOp::ConfigEntry(request) => {
             let entry = &request.entry;
             match config_entry(&entry.kind, &entry.name, Access::Write) {
@@ -110,16 +106,31 @@ pub async fn check_command<G: Cluster>(
     }
 }
 
-/// Authorizes the renewal or the destruction of a session.
+/// Authorizes renewals, from this server's own state as far as that permits them.
+async fn renewals<G: Cluster>(
+    gateway: &G,
+    principal: &Principal,
+    ids: &[String],
+) -> Result<(), Failure> {
+    if principal.may_write_all(Resource::Session) {
+        return Ok(());
+    }
+    let mut local = LocalSessions::read(gateway, &RenewableQuery(ids.to_vec())).await;
+    for id in ids {
+        if local.take_for(principal).is_none() {
+            existing_session(gateway, principal, id).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Authorizes the renewal or the destruction of a session by a `default` read.
 async fn existing_session<G: Cluster>(
     gateway: &G,
     principal: &Principal,
-    verb: SessionVerb,
     id: &str,
 ) -> Result<(), Failure> {
-    if principal.may_write_all(Resource::Session)
-        || verb == SessionVerb::Renew && is_renewable_here(gateway, principal, id).await
-    {
+    if principal.may_write_all(Resource::Session) {
         return Ok(());
     }
     let query = RecordQuery::from(AclQuery::SessionNode { id: id.to_owned() });

@@ -78,7 +78,7 @@ pub use principal::{Principal, unix_time_ns};
 pub use purpose::Purpose;
 pub use reads::{AuthorizedRead, Shown, selects_among_hidden};
 pub use ready::initial_management;
-pub use renewals::renewable_here;
+pub(crate) use renewals::LocalSessions;
 pub(crate) use resolver::same as is_same_secret;
 pub use resolver::{AclResolver, Rights};
 pub use secrets::{has_secrets, reveals_secrets};

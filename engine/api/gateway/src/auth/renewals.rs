@@ -9,49 +9,27 @@
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
-use curia_query::{AclQuery, RecordQuery, SessionQuery};
-use serde::Deserialize;
+use curia_query::renewable::{Renewable, RenewableQuery};
 use wire::{Index, Query, QueryBody, ReadMode, Wait};
 
 use super::Principal;
 use crate::{AnswerBody, Cluster};
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Owner {
-    node: String,
-}
+/// Some sessions, as this server's own state has them.
+pub(crate) struct LocalSessions(Bytes);
 
-/// The response to a renewal, if this server's state has the session and lets `principal` renew it.
-pub async fn renewable_here<G: Cluster>(
-    gateway: &G,
-    principal: &Principal,
-    id: &str,
-) -> Option<Bytes> {
-    let question = RecordQuery::from(SessionQuery::Info { id: id.to_owned() }).encode();
-    let document = read_here(gateway, question).await?;
-    let is_permitted = match principal.may_write_all(Resource::Session) {
-        true => document != "[]",
-        false => serde_json::from_slice(&document)
-            .is_ok_and(|[owner]: [Owner; 1]| may_renew(principal, &owner.node)),
-    };
-    is_permitted.then_some(document)
-}
+impl LocalSessions {
+    /// Reads the sessions of `query`. All are missing if the state is old or cannot be read.
+    pub(crate) async fn read<G: Cluster>(gateway: &G, query: &RenewableQuery) -> Self {
+        Self(read_here(gateway, query.encode()).await.unwrap_or_default())
+    }
 
-/// As [`renewable_here`], for a caller that needs no response.
-pub(super) async fn is_renewable_here<G: Cluster>(
-    gateway: &G,
-    principal: &Principal,
-    id: &str,
-) -> bool {
-    let question = RecordQuery::from(AclQuery::SessionNode { id: id.to_owned() }).encode();
-    let document = read_here(gateway, question).await;
-    let node = document.and_then(|it| serde_json::from_slice::<String>(&it).ok());
-    node.is_some_and(|node| may_renew(principal, &node))
-}
-
-fn may_renew(principal: &Principal, node: &str) -> bool {
-    principal.may(Resource::Session, node.as_bytes(), Access::Write)
+    /// Takes the session of the query's next id. Returns the response to its renewal, if `principal` may renew it.
+    pub(crate) fn take_for(&mut self, principal: &Principal) -> Option<Bytes> {
+        let Renewable { node, response } = Renewable::take(&mut self.0)?;
+        let is_permitted = principal.may(Resource::Session, &node, Access::Write);
+        is_permitted.then_some(response)
+    }
 }
 
 async fn read_here<G: Cluster>(gateway: &G, question: Bytes) -> Option<Bytes> {

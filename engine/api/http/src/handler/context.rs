@@ -10,7 +10,7 @@ use std::{
 use curia_config::{http_limits::HttpLimits, http_rules::HttpRules, options::TelemetryOptions};
 use curia_gateway::{
     AnswerBody, Gateway, ServerInfo, audit::Auditor, auth::EndpointsFilter, dynamic::DynGateway,
-    metrics::Meter,
+    metrics::Meter, renewal_batches::RenewalBatches,
 };
 use curia_link::{
     lists::{Lists, SentLists},
@@ -72,6 +72,7 @@ pub(crate) struct Shared {
     pub(crate) lists: Rc<Lists>,
     pub(crate) sent_lists: SentLists,
     pub(crate) endpoints_filter: EndpointsFilter,
+    pub(crate) renewals: RenewalBatches,
     pub(crate) sender: Sender,
     /// Set by tests only.
     pub(crate) uses_only_hyper: Cell<bool>,

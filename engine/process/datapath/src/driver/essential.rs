@@ -3,7 +3,7 @@
 //! Go's client takes a refused read of its key for the loss of its lock, and a session ends without renewals. The
 //! admission of each protocol bounds their number.
 
-use curia_query::{AclQuery, RecordQuery, SessionQuery};
+use curia_query::{AclQuery, QueryFamily, RecordQuery, SessionQuery};
 use curia_shard::Request;
 use wire::{Query, QueryBody};
 
@@ -21,6 +21,7 @@ pub fn is_essential_read(query: &Query) -> bool {
     match &query.body {
         _ if query.waits() => true,
         QueryBody::KvGet { .. } => true,
+        QueryBody::Record(question) if QueryFamily::of(question) == QueryFamily::Renewable => true,
         QueryBody::Record(question) => matches!(
             RecordQuery::decode(question),
             Ok(
@@ -38,6 +39,7 @@ mod tests {
         records::RecordOp,
         sessions::{SessionRequest, SessionVerb},
     };
+    use curia_query::renewable::RenewableQuery;
     use wire::{Index, ReadMode, Wait};
 
     use super::*;
@@ -66,6 +68,8 @@ mod tests {
             record(RecordQuery::Session(SessionQuery::Info { id: "a".into() })),
             0
         ));
+        let renewable = RenewableQuery(Vec::new()).encode();
+        assert!(read(QueryBody::Record(renewable), 0));
         assert!(
             read(record(RecordQuery::Autopilot), 1) && !read(record(RecordQuery::Autopilot), 0)
         );

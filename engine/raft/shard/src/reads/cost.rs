@@ -62,6 +62,7 @@ fn is_lookup(query: &ShardQuery) -> bool {
         query,
         ShardQuery::Outbox(_)
             | ShardQuery::Batch(_)
+            | ShardQuery::Renewable(_)
             | ShardQuery::Position(_)
             | ShardQuery::Migration(MigrationQuery::Attempt)
             | ShardQuery::Wan(WanQuery::State)

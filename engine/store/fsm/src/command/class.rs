@@ -129,7 +129,8 @@ impl ClassifiedCommand {
         };
         match self.class {
             Kv(_) | Deregistration | Session(_) => None,
-            KvTxn | MixedTxn | Renewals | PerShard | Other => crate::level::required(&self.bytes),
+            Renewals => Some(Feature::Renewals),
+            KvTxn | MixedTxn | PerShard | Other => crate::level::required(&self.bytes),
         }
     }
 
@@ -138,6 +139,7 @@ impl ClassifiedCommand {
         match self.class {
             CommandClass::Kv(verb) => Growth::of_verb(verb).with_length(self.bytes.len()),
             CommandClass::Session(verb) => Growth::of_session(verb).with_length(self.bytes.len()),
+            CommandClass::Renewals => Growth::Keeps.with_length(self.bytes.len()),
             _ => Growth::of(&self.bytes),
         }
     }

@@ -3,7 +3,7 @@
 //! A program with many sessions saves a request, a log entry and a reply for each. The outcome says only whether all
 //! of them exist. A client learns which has ended by renewing them one by one.
 
-use curia_state::Txn;
+use curia_state::{Txn, canonical, canonical_struct};
 use serde::{Deserialize, Serialize};
 use wire::{RecordCommand, WireError};
 
@@ -34,6 +34,8 @@ pub struct Renewals {
     pub ids: Vec<String>,
 }
 
+canonical_struct!(Renewals { ids: "Renew" });
+
 impl Described for Renewals {
     const PROPERTIES: Properties<Self> = Properties {
         feature: |_| Some(Feature::Renewals),
@@ -53,7 +55,7 @@ impl Renewals {
 
     pub(crate) fn decode(record: &RecordCommand<'_>) -> Result<Self, WireError> {
         if record.body.len() <= COORDINATION_COMMAND_BYTES_MAX {
-            let renewals: Self = body(record)?;
+            let renewals: Self = canonical::decode(record.body).map_or_else(|| body(record), Ok)?;
             if renewals.ids.len() <= RENEWED_AT_ONCE_MAX {
                 return Ok(renewals);
             }

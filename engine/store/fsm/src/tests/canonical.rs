@@ -6,7 +6,11 @@ use curia_state::canonical::{Canonical, decode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use crate::{catalog::RegisterRequest, records::packed, sessions::SessionRequest};
+use crate::{
+    catalog::RegisterRequest,
+    records::packed,
+    sessions::{Renewals, SessionRequest},
+};
 
 /// Also asserts that each cut and each changed byte is left to serde, or is read as serde reads it.
 fn assert_as_serde<T: Canonical + Serialize + DeserializeOwned + PartialEq + Debug>(fields: Value) {
@@ -41,6 +45,7 @@ fn a_session_command_is_written_and_read_as_by_serde() {
     ] {
         assert_as_serde::<SessionRequest>(json!({"Op": op, "Session": session}));
     }
+    assert_as_serde::<Renewals>(json!({"Renew": ["a", "ä"]}));
 }
 
 #[test]

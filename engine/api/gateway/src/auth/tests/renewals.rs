@@ -1,6 +1,7 @@
 //! Tests of the state from which a renewal is authorized.
 
-use curia_fsm::sessions::{SessionRequest, SessionVerb};
+use curia_fsm::sessions::{Renewals, SessionRequest, SessionVerb};
+use curia_query::renewable::RenewableQuery;
 use curia_state::records::Session;
 
 use super::*;
@@ -28,6 +29,10 @@ fn state(node: Option<&str>) -> State {
     state
 }
 
+fn response_here(fake: &Fake, principal: &Principal) -> Option<Bytes> {
+    block_on(LocalSessions::read(fake, &RenewableQuery(vec![uuid(1)]))).take_for(principal)
+}
+
 #[test]
 fn only_a_current_state_that_permits_a_renewal_saves_the_default_read() {
     let principal = bearer(r#"session "own" { policy = "write" }"#);
@@ -49,7 +54,7 @@ fn only_a_current_state_that_permits_a_renewal_saves_the_default_read() {
             is_stalled: lag == "stalled",
             ..Inside::default()
         })));
-        let response = block_on(renewable_here(&fake, &principal, &uuid(1)));
+        let response = response_here(&fake, &principal);
         assert_eq!(response.is_some(), is_local, "{case}");
         for (op, asks_leader) in [
             (SessionVerb::Renew, !is_local),
@@ -66,8 +71,19 @@ fn only_a_current_state_that_permits_a_renewal_saves_the_default_read() {
 #[test]
 fn a_session_that_is_missing_here_has_no_response_for_any_caller() {
     let principal = bearer(r#"session_prefix "" { policy = "write" }"#);
-    assert_eq!(
-        block_on(renewable_here(&Fake::default(), &principal, &uuid(1))),
-        None
-    );
+    assert_eq!(response_here(&Fake::default(), &principal), None);
+}
+
+#[test]
+fn several_renewals_share_the_local_read_and_each_is_authorized() {
+    let fake = Fake::default();
+    fake.0.borrow_mut().here = state(Some("own"));
+    let ids = vec![uuid(1), uuid(2), uuid(1)];
+    let op = RecordOp::Renewals(Renewals { ids });
+    let owner = bearer(r#"session "own" { policy = "write" }"#);
+    assert!(block_on(check_command(&fake, &owner, &op)).is_ok());
+    // Only the missing session needs the leader.
+    assert_eq!(fake.asked(), (1, 1));
+    let other = bearer(r#"session "other" { policy = "write" }"#);
+    assert!(block_on(check_command(&fake, &other, &op)).is_err());
 }

@@ -7,13 +7,17 @@
 pub(crate) mod ended;
 mod node_health;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
+use bytes::Bytes;
 use curia_fsm::{
     records::RecordOp,
     sessions::{SessionRequest, SessionVerb},
 };
-use curia_gateway::auth::renewable_here;
+use curia_gateway::{metrics::Timed, renewal_batches::Renewed};
 use curia_io::random::random_uuid;
 use curia_query::SessionQuery;
 use curia_state::records::{ServiceCheck, Session, catalog::SERF_HEALTH};
@@ -124,40 +128,41 @@ pub(crate) async fn create(call: &mut Call<'_>) -> Outcome {
     Ok(reply.index(written.index.0))
 }
 
-/// Reads from the leader only if this server's own state does not suffice. Those reads are boxed, because they are rare.
 pub(crate) async fn renew(call: &mut Call<'_>) -> Outcome {
     let id = call.argument();
     check_id(call, id).await?;
-    let gone = || {
-        HttpError::new(
-            StatusCode::NOT_FOUND,
-            format!("Session id '{id}' not found"),
-        )
-    };
     let op = command(SessionVerb::Renew, id);
     call.begin_write(&op)?;
     let principal = call.principal().await?;
-    let local = renewable_here(&call.context.gateway, &principal, id).await;
-    if local.is_none() {
-        Box::pin(call.authorize(&op)).await?;
-    }
-    if !call.commit(&op).await?.map_err(apply_failed)?.ok {
-        return Err(gone());
-    }
-    let document = match local {
-        Some(document) => document,
-        None => {
-            let question = SessionQuery::Info { id: id.to_owned() };
-            Box::pin(call.ask(ReadOptions::default(), question.into()))
-                .await?
-                .1
+    let context = call.context;
+    let begun = Instant::now();
+    let batched = (context.renewals).renew(&context.gateway, &context.acl_resolver, principal, id);
+    let document = match batched.await {
+        Some(Renewed { written, response }) => {
+            context.meter.time(Timed::SessionRenew, begun);
+            call.admitted.note_result(&written);
+            written?;
+            response
         }
+        // Boxed, because it is rare.
+        None => Box::pin(renew_alone(call, &op, id)).await?,
     };
-    // The session may have ended since.
-    match &document[..] {
-        b"[]" => Err(gone()),
-        _ => Ok(Reply::json(Content::Whole(call.styled(document)))),
+    Ok(Reply::json(Content::Whole(call.styled(document))))
+}
+
+/// Authorizes and commits a renewal, and reads its session from the leader.
+async fn renew_alone(call: &mut Call<'_>, op: &RecordOp, id: &str) -> Result<Bytes, HttpError> {
+    call.authorize(op).await?;
+    if call.commit(op).await?.map_err(apply_failed)?.ok {
+        let question = SessionQuery::Info { id: id.to_owned() };
+        let (_, document) = call.ask(ReadOptions::default(), question.into()).await?;
+        // The session may have ended since.
+        if document != "[]" {
+            return Ok(document);
+        }
     }
+    let why = format!("Session id '{id}' not found");
+    Err(HttpError::new(StatusCode::NOT_FOUND, why))
 }
 
 /// The body of `create`. Field names match in any case, as in Go.
