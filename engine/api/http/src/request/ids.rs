@@ -10,7 +10,7 @@ pub(crate) fn check_uuid(id: &str) -> Result<(), String> {
     if id.len() != UUID_BYTES {
         return Err(format!("UUID must be {UUID_BYTES} characters"));
     }
-    let hyphens = id.matches('-').count();
+    let hyphens = id.bytes().filter(|byte| *byte == b'-').count();
     if hyphens > HYPHENS_MAX {
         return Err(format!(
             "UUID should have maximum of {HYPHENS_MAX} hyphens; got {hyphens}"

@@ -146,12 +146,21 @@ pub fn with_ttl(tables: &Tables) -> usize {
 /// Restarts a session's TTL, if it has one; false without that session. No index rises, so a renewal wakes no
 /// blocking query.
 pub(crate) fn renew(txn: &mut Txn<'_>, id: &str) -> bool {
+    renewer(txn)(txn, id)
+}
+
+/// [`renew`] for the sessions of one command, which share the reading of the clock.
+pub(crate) fn renewer(txn: &Txn<'_>) -> impl FnMut(&mut Txn<'_>, &str) -> bool + use<> {
     let restart = rules::ttl_restart(txn);
-    set_deadline(txn, Key::default().lower(id).as_bytes(), |session| {
-        if session.ttl_ms > 0 {
-            restart(session);
-        }
-    })
+    let mut key = Key::default();
+    move |txn: &mut Txn<'_>, id: &str| {
+        key.clear();
+        set_deadline(txn, key.lower(id).as_bytes(), |session| {
+            if session.ttl_ms > 0 {
+                restart(session);
+            }
+        })
+    }
 }
 
 /// Changes `renewed_at_ms` of the session with this primary key; false if there is none. No value makes the record

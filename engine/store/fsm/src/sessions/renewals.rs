@@ -66,11 +66,12 @@ impl Renewals {
     }
 
     pub(crate) fn apply(&self, txn: &mut Txn<'_>, flush: Flush<'_>) -> bool {
+        let mut renew = clock::renewer(txn);
         let mut all_exist = true;
         for ids in self.ids.chunks(GROUP_KEYS) {
             prefetch_sessions(txn, ids.iter().map(String::as_bytes));
             for id in ids {
-                all_exist &= clock::renew(txn, id);
+                all_exist &= renew(txn, id);
             }
             flush(txn);
         }
