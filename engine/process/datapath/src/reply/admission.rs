@@ -55,6 +55,16 @@ impl Default for AdmissionLimits {
     }
 }
 
+impl AdmissionLimits {
+    /// The limits for all clients of a server with this many logs. Each log needs as many requests in flight to fill its
+    /// batches as a single one does. Their bytes, and the memory budget, do not grow with the logs.
+    pub fn of_server(logs: u16) -> Self {
+        let mut limits = Self::default();
+        limits.requests_max *= usize::from(logs);
+        limits
+    }
+}
+
 /// The admitted requests of one kind.
 #[derive(Debug)]
 struct Count {
@@ -487,6 +497,24 @@ mod tests {
         assert!(peer.is_used_up());
         drop(held);
         assert!(clients.requests() == 0 && !first.is_used_up());
+    }
+
+    #[test]
+    fn a_server_admits_requests_for_each_log_within_its_memory_budget() {
+        let admitted = |budget_bytes| {
+            let budget = Budget::new(budget_bytes);
+            let shared = SharedCount::new(Total::default(), Usage::default());
+            let limits = AdmissionLimits::of_server(8);
+            let admission = Admission::counting(limits, [Some(shared), None], Some(&budget));
+            let held = Vec::from_iter(std::iter::from_fn(|| admission.enter(1).ok()));
+            assert!(budget.used_bytes(Kind::Requests) >= held.len() * REQUEST_BYTES);
+            held.len()
+        };
+        assert_eq!(
+            admitted(4 << 30),
+            8 * AdmissionLimits::default().requests_max
+        );
+        assert!(admitted(16 << 20) * REQUEST_BYTES <= 16 << 20);
     }
 
     #[test]

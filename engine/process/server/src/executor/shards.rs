@@ -85,11 +85,12 @@ impl Executor {
     }
 
     fn serving(&self) -> Serving {
+        let limits = AdmissionLimits::of_server(self.place.logs());
         Serving {
             event_loop: Rc::clone(&self.event_loop),
             router: self.router.clone(),
             meter: Rc::new(self.event_loop.status_cache.meter().clone()),
-            admission: Admission::shared(AdmissionLimits::default(), &self.place.native_requests),
+            admission: Admission::shared(limits, &self.place.native_requests),
             acl_resolver: self.service.acl_resolver(),
             service: self.service.clone(),
             link_routes: self.link_routes.clone(),

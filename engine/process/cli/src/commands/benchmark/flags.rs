@@ -15,8 +15,10 @@ use crate::{
     format::{durations, output::Format},
 };
 
-/// Most requests in flight, which is a server's limit for native requests.
-const CONCURRENCY_MAX: i64 = 16_384;
+/// Most requests in flight for each shard, which is a server's limit for the native requests of each log.
+const SHARD_CONCURRENCY_MAX: u32 = 16_384;
+/// Most requests in flight.
+const CONCURRENCY_MAX: i64 = 8 * SHARD_CONCURRENCY_MAX as i64;
 /// Most bytes of values in flight, which is a server's limit too.
 const IN_FLIGHT_BYTES_MAX: u64 = 64 << 20;
 /// A schedule counts in nanoseconds, so its intervals must be longer than one.
@@ -94,6 +96,17 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl BenchmarkFlags {
+    /// Refuses more requests in flight than a cluster of this many shards admits.
+    pub(super) fn check_concurrency(&self, shards: u16) -> Result<(), CliError> {
+        let most = SHARD_CONCURRENCY_MAX * u32::from(shards);
+        if self.concurrency > most {
+            return Err(CliError(format!(
+                "a server admits {SHARD_CONCURRENCY_MAX} requests in flight for each shard: lower -concurrency to {most}"
+            )));
+        }
+        Ok(())
+    }
+
     /// Refuses flags that do not fit together.
     pub(super) fn workload(&self) -> Result<Workload, CliError> {
         let refuse = |why: &str| Err(CliError(why.into()));
@@ -175,6 +188,14 @@ mod tests {
                 "{flag}"
             );
         }
+    }
+
+    #[test]
+    fn the_most_requests_in_flight_depend_on_the_shards() {
+        let line = format!("--concurrency={}", 2 * SHARD_CONCURRENCY_MAX);
+        let flags = BenchmarkFlags::of(&line).unwrap();
+        assert!(flags.check_concurrency(1).is_err());
+        assert!(flags.check_concurrency(2).is_ok());
     }
 
     #[test]

@@ -75,6 +75,7 @@ impl<'a> Plan<'a> {
                 1
             }
         };
+        flags.check_concurrency(shards)?;
         let keys = Keys::new(flags, shards)?;
         room::check(&client, keys.bytes())?;
         keys.check_access(&client, flags.allow_audit)?;
