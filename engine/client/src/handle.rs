@@ -5,7 +5,7 @@
 //! out in one send.
 //!
 //! With several shards the client has a connection to each executor of the server that has shards (a *lane*),
-//! so that no request crosses executors there. The first connection then only follows the cluster's members.
+//! so that the server can place each near its shards. The first connection then only follows the cluster's members.
 
 use std::{
     cell::{OnceCell, RefCell},

@@ -4,6 +4,7 @@ mod check_log;
 mod checks;
 mod child_processes;
 mod consul_keys;
+mod fronts;
 mod journal;
 mod kernels;
 mod life_cycle;

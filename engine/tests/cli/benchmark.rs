@@ -163,9 +163,9 @@ fn for_each_put(server: &Server, metric: &str, flags: &[&str]) -> f64 {
     (value() - before) / puts
 }
 
-#[test]
-fn native_puts_reach_the_executor_of_their_shard_through_each_address_of_a_server() {
-    let mut group = Group::empty();
+/// Starts the server of `group`. Returns the calls between its executors for each native put: over TCP, over a Unix
+/// socket, and with TLS.
+fn crossings_through_each_address(mut group: Group) -> [f64; 3] {
     let ca = Authority::new(group.home(), "ca");
     let own = ca.issue("-server");
     let ip = group.ip(0);
@@ -175,7 +175,6 @@ fn native_puts_reach_the_executor_of_their_shard_through_each_address_of_a_serve
     config["addresses"] = json!({"http": format!("{ip} {socket}")});
     config["ports"] = json!({"https": 8501});
     config["tls"] = json!({"https": {"cert_file": own.cert, "key_file": own.key}});
-    group.add(1, &["-shards=8", "-executors=4"]);
     group.start_with(&config);
     let server = &group[0];
     curia_harness::acl::wait_for_root(server).unwrap();
@@ -187,10 +186,28 @@ fn native_puts_reach_the_executor_of_their_shard_through_each_address_of_a_serve
         "-tls-server-name=server.dc1.consul",
     ];
     let native = ["-protocol=native", "-concurrency=256", "-token", ROOT];
-    for way in [&[][..], &["-http-addr", &socket], &https] {
-        // One lane on a wrong executor would be a quarter.
-        let crossed = for_each_put(server, "curia.crossing.calls", &[way, &native].concat());
-        assert!(crossed < 0.1, "{way:?}: {crossed}");
+    [&[][..], &["-http-addr", &socket], &https]
+        .map(|way| for_each_put(server, "curia.crossing.calls", &[way, &native].concat()))
+}
+
+#[test]
+fn native_puts_reach_the_executor_of_their_shard_through_each_address_of_a_server() {
+    let crossed = crossings_through_each_address(Group::new(1, &["-shards=8", "-executors=4"]));
+    // One lane on a wrong executor would be a quarter.
+    assert!(crossed.iter().all(|calls| *calls < 0.1), "{crossed:?}");
+}
+
+#[test]
+fn fronts_take_the_native_puts_of_each_address_on_a_large_machine() {
+    for shards in ["-shards=1", "-shards=2"] {
+        let mut group = Group::new(1, &[shards]);
+        group.use_large_machine();
+        let crossed = crossings_through_each_address(group);
+        // One lane on the executor of its shard would leave a half.
+        assert!(
+            crossed.iter().all(|calls| *calls > 0.6),
+            "{shards}: {crossed:?}"
+        );
     }
 }
 

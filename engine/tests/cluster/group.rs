@@ -149,6 +149,15 @@ impl Group {
         &self.home
     }
 
+    /// Lets the servers choose their executors from the next start on, for more processors than this machine may have.
+    pub fn use_large_machine(&mut self) {
+        let environment = super::must(curia_harness::large_machine::environment(&self.home));
+        for server in &mut self.servers {
+            server.flags.retain(|flag| !flag.starts_with("-executors="));
+            server.env.extend_from_slice(&environment);
+        }
+    }
+
     pub fn start_all(&mut self) {
         for server in self
             .servers

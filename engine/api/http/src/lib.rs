@@ -46,6 +46,7 @@ mod serve_link;
 mod validate;
 
 pub use connection::{
+    detached::{DetachedConnection, Lasting},
     listen::{ListenError, bind_after_others, bind_after_predecessor, bind_exclusive},
     request_target::escaped as escaped_target,
     unix::{UnixListenError, UnixSocketFile, listen_after_predecessor},
@@ -56,7 +57,7 @@ pub use handler::{
     admit::BeginAudit,
     audit::effect_of,
     native::{
-        DetachedCaller, NativeCaller, NativeService,
+        NativeCaller, NativeService,
         admit::{NativeAdmitted, NativePermit},
         request::{NativeContent, NativeRequest},
     },

@@ -214,8 +214,14 @@ impl<G: Gateway> HttpService<G> {
     }
 
     /// Gives up the next `count` connections that complete a request, for another executor to serve.
-    pub fn shed(&self, count: usize) {
+    pub fn shed(&self, count: usize, is_to_front: bool) {
         self.0.load.connections_to_shed.set(count);
+        self.0.load.sheds_to_front.set(is_to_front);
+    }
+
+    /// Sets whether connections are given up before a [lasting](crate::Lasting) request, for a front to serve.
+    pub fn pass_on_lasting(&self, is_on: bool) {
+        self.0.load.passes_on_lasting.set(is_on);
     }
 
     /// Applies the endpoints' validation to a native client's command.

@@ -9,6 +9,7 @@ use std::{
     cell::Cell,
     convert::Infallible,
     future::poll_fn,
+    io,
     mem::MaybeUninit,
     net::SocketAddr,
     pin::Pin,
@@ -28,7 +29,7 @@ use curia_runtime::{
     pacing::{self, Work},
     reactor::yield_round,
     shares::{self, Limit, Rank},
-    stream::{Detached, Stream},
+    stream::Stream,
     timer::sleep,
 };
 use http::{HeaderValue, Request, StatusCode, header};
@@ -37,13 +38,14 @@ use socket2::Socket;
 
 use crate::{
     beyond_limit,
-    connection::socket::{Connection, LentConnection, Phase},
-    handler::{
-        context::Context,
-        native::{DetachedCaller, NativeCaller},
+    connection::{
+        detached::{DetachedConnection, Lasting, Mobility},
+        socket::{Connection, LentConnection, Phase},
     },
+    handler::{context::Context, native::NativeCaller},
     request::{
         body::Upload,
+        class,
         plain::{Parser, PlainRequest},
     },
     serve::{HttpService, reply_to, respond, target_of},
@@ -86,6 +88,8 @@ enum Input {
     Plain(PlainRequest, usize),
     /// Input that hyper must parse. It has not been consumed.
     Other,
+    /// A request that a front is to serve. It has not been consumed.
+    Lasting(Lasting),
     /// The end of the input, with the error that has caused it, if any.
     End(Option<String>),
 }
@@ -101,22 +105,28 @@ impl Accepted {
 }
 
 impl<G: Gateway> HttpService<G> {
-    /// Serves one connection to its end: spawn it as a task of its own. Returns the socket instead if the
-    /// connection is [shed](Self::shed).
+    /// Serves one connection to its end: spawn it as a task of its own. Returns the connection instead if it is
+    /// [shed](Self::shed) or [passed on](Self::pass_on_lasting).
     pub fn serve_connection(
         &self,
         stream: Stream,
-    ) -> impl Future<Output = Option<Detached>> + 'static {
-        self.serve_accepted(self.accept(stream, Descriptor::Ordinary))
+    ) -> impl Future<Output = Option<DetachedConnection>> + 'static {
+        let connection = Connection::new(stream, self.0.connections.clock());
+        self.serve_accepted(self.counted(connection, Descriptor::Ordinary))
     }
 
-    /// Counts a new connection for its client; [`Self::serve_accepted`] must follow. It does not wait for the
+    /// Counts a connection for its client; [`Self::serve_accepted`] must follow. It does not wait for the
     /// connection's task, because in a flood most connections are those whose tasks have not run yet.
-    pub fn accept(&self, stream: Stream, descriptor: Descriptor) -> Accepted {
-        self.counted(
-            Connection::new(stream, self.0.connections.clock()),
-            descriptor,
-        )
+    ///
+    /// # Errors
+    /// When the kernel gives no ring.
+    pub fn accept(
+        &self,
+        detached: DetachedConnection,
+        descriptor: Descriptor,
+    ) -> io::Result<Accepted> {
+        let connection = detached.attach(self.0.connections.clock())?;
+        Ok(self.counted(connection, descriptor))
     }
 
     fn counted(&self, connection: Connection, descriptor: Descriptor) -> Accepted {
@@ -131,7 +141,7 @@ impl<G: Gateway> HttpService<G> {
     pub fn serve_accepted(
         &self,
         accepted: Accepted,
-    ) -> impl Future<Output = Option<Detached>> + use<G> {
+    ) -> impl Future<Output = Option<DetachedConnection>> + use<G> {
         serve(self.0.clone(), accepted.0, accepted.1)
     }
 
@@ -140,9 +150,10 @@ impl<G: Gateway> HttpService<G> {
         &self,
         stream: Stream,
         client: Option<SocketAddr>,
-    ) -> impl Future<Output = Option<Detached>> + 'static {
+    ) -> impl Future<Output = Option<DetachedConnection>> + 'static {
         let mut connection = Connection::new(stream, self.0.connections.clock());
         connection.relayed_for = client.map(Box::new);
+        connection.mobility.set(Mobility::Fixed);
         self.serve_accepted(self.counted(connection, Descriptor::Ordinary))
     }
 
@@ -150,15 +161,12 @@ impl<G: Gateway> HttpService<G> {
     /// limit the connection is closed, because its client no longer reads HTTP.
     pub async fn serve_detached(
         &self,
-        detached: DetachedCaller,
+        detached: DetachedConnection,
         serve: impl AsyncFnOnce(NativeCaller<G>),
     ) -> Option<()> {
         let context = Rc::clone(&self.0);
-        let stream = detached.socket.attach().ok()?;
-        let mut connection = Connection::new(stream, context.connections.clock());
-        connection.relayed_for = detached.relayed_for;
-        connection.unread(&detached.unread);
-        let Accepted(connection, descriptor, _) = self.counted(connection, Descriptor::Ordinary);
+        let Accepted(connection, descriptor, _) =
+            self.accept(detached, Descriptor::Ordinary).ok()?;
         let _registered = context.connections.register(&connection)?;
         if admit(&context, &connection, descriptor).is_err() {
             self.count_refused_connection();
@@ -242,6 +250,7 @@ async fn refuse_beyond<G: Gateway>(
 ) -> bool {
     let account = context.meter.account("", connection.client_ip());
     if beyond_limit::admits(connection, account, limit).await {
+        connection.mobility.set(Mobility::Fixed);
         return false;
     }
     connection.share.set_rank(Rank::Idle);
@@ -261,7 +270,7 @@ async fn serve<G: Gateway>(
     context: Rc<Context<G>>,
     connection: Rc<Connection>,
     descriptor: Descriptor,
-) -> Option<Detached> {
+) -> Option<DetachedConnection> {
     let _registered = context.connections.register(&connection)?;
     let (budget, own_bytes) = (Budget::process(), connection.memory_bytes());
     let exceeded = admit(&context, &connection, descriptor).err();
@@ -291,6 +300,10 @@ async fn serve<G: Gateway>(
                     break 'plain (request.parts, body, request.is_last || exceeded.is_some());
                 }
                 Input::End(error) => break 'requests error,
+                Input::Lasting(lasting) => match pass_on(&connection, lasting) {
+                    Some(detached) => return Some(detached),
+                    None => continue 'requests,
+                },
                 Input::Other => {}
             }
             let served = Box::pin(serve_other(&context, &connection, &mut charge)).await;
@@ -310,7 +323,7 @@ async fn serve<G: Gateway>(
                 break 'requests ended.err().map(|error| error.to_string());
             }
             match shed(&context, &connection) {
-                Some(socket) => return Some(socket),
+                Some(detached) => return Some(detached),
                 None => continue 'requests,
             }
         };
@@ -336,8 +349,8 @@ async fn serve<G: Gateway>(
             break sent.err().map(|error| error.to_string());
         }
         connection.flushed();
-        if let Some(socket) = shed(&context, &connection) {
-            return Some(socket);
+        if let Some(detached) = shed(&context, &connection) {
+            return Some(detached);
         }
         if is_refused {
             sleep(context.load.pause_after_refusal(Instant::now())).await;
@@ -362,6 +375,12 @@ fn poll_input<G: Gateway>(
         if bytes.is_empty() {
             return (Input::End(None), 0);
         }
+        if context.load.passes_on_lasting.get()
+            && connection.mobility.get() == Mobility::Free
+            && let Some(lasting) = class::lasting(bytes)
+        {
+            return (Input::Lasting(lasting), 0);
+        }
         match parser
             .parse(bytes)
             .filter(|_| !context.uses_only_hyper.get())
@@ -373,14 +392,30 @@ fn poll_input<G: Gateway>(
     Poll::Ready(ready!(read).unwrap_or_else(|error| Input::End(Some(error.to_string()))))
 }
 
-/// Detaches the socket of a connection that is between two requests, if this executor is to pass one to another.
-fn shed<G: Gateway>(context: &Context<G>, connection: &Connection) -> Option<Detached> {
+/// Detaches a connection that is between two requests, if this executor is to pass one to another.
+fn shed<G: Gateway>(context: &Context<G>, connection: &Connection) -> Option<DetachedConnection> {
     let to_shed = &context.load.connections_to_shed;
-    if to_shed.get() == 0 || !connection.is_at_rest() {
+    let may_move = || match connection.mobility.get() {
+        Mobility::Free => true,
+        Mobility::BetweenFronts => context.load.sheds_to_front.get(),
+        Mobility::Fixed => false,
+    };
+    if to_shed.get() == 0 || !may_move() || !connection.is_at_rest() {
         return None;
     }
     to_shed.set(to_shed.get() - 1);
-    connection.detach()
+    connection.detach(None)
+}
+
+/// Detaches a connection before its `lasting` request. After `None` this executor serves the request.
+#[cold]
+fn pass_on(connection: &Connection, lasting: Lasting) -> Option<DetachedConnection> {
+    connection.mobility.set(Mobility::BetweenFronts);
+    // The front would take it for a new connection, and might refuse the monitor of a lock.
+    if !Budget::process().has_room(Kind::Connections) {
+        return None;
+    }
+    connection.detach(Some(lasting))
 }
 
 /// Charges hyper's buffers, and lets it serve [`Input::Other`]. The buffers grow only for a long head, because bodies

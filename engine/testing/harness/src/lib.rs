@@ -11,6 +11,7 @@ mod error;
 pub mod flags;
 pub mod guard;
 pub mod http;
+pub mod large_machine;
 pub mod network;
 pub mod pki;
 pub mod seccomp;

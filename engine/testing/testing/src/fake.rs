@@ -35,6 +35,8 @@ use crate::membership::Membership;
 pub struct State {
     /// Connections that the service is asked to shed at each accept. A shed connection is served again.
     pub connections_to_shed: usize,
+    /// Read at each accept: whether connections are also shed before a lasting request.
+    pub passes_on_lasting: bool,
     pub connections_shed: usize,
     /// Read when the server starts: hyper parses all requests, also plain ones.
     pub uses_only_hyper: bool,
@@ -126,6 +128,7 @@ impl Default for State {
         };
         Self {
             connections_to_shed: 0,
+            passes_on_lasting: false,
             connections_shed: 0,
             uses_only_hyper: false,
             has_client_agent: false,

@@ -30,6 +30,7 @@ use curia_http::{HttpService, bind_exclusive};
 use curia_runtime::{
     accept::Acceptor,
     executor::{Executor, Options},
+    fd_limit::Descriptor,
     pacing::{self, Work},
     stream::Detached,
 };
@@ -105,11 +106,12 @@ impl Server {
                 if drain.load(Ordering::Acquire) {
                     service.stop();
                 }
-                service.shed(state.lock().unwrap().connections_to_shed);
+                service.shed(state.lock().unwrap().connections_to_shed, false);
+                service.pass_on_lasting(state.lock().unwrap().passes_on_lasting);
                 let (service, state) = (service.clone(), state.clone());
                 let is_paced = state.lock().unwrap().is_paced;
                 let serving = async move {
-                    let mut connection = Detached::from(socket);
+                    let connection = Detached::from(socket);
                     if state.lock().unwrap().has_remote_clients {
                         let client = Some(([192, 0, 2, 1], 1).into());
                         service
@@ -117,11 +119,11 @@ impl Server {
                             .await;
                         return;
                     }
-                    while let Some(shed) =
-                        service.serve_connection(connection.attach().unwrap()).await
-                    {
+                    let accept = |detached| service.accept(detached, Descriptor::Ordinary).unwrap();
+                    let mut accepted = accept(connection.into());
+                    while let Some(shed) = service.serve_accepted(accepted).await {
                         state.lock().unwrap().connections_shed += 1;
-                        connection = shed;
+                        accepted = accept(shed);
                     }
                 };
                 match is_paced {

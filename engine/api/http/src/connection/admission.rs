@@ -85,6 +85,10 @@ pub(crate) struct Load {
     figures: Arc<HttpFigures>,
     /// Connections to pass to another executor after their next response.
     pub(crate) connections_to_shed: Cell<usize>,
+    /// Whether that executor is a front.
+    pub(crate) sheds_to_front: Cell<bool>,
+    /// Whether a connection leaves before a [lasting](super::detached::Lasting) request.
+    pub(crate) passes_on_lasting: Cell<bool>,
     /// When the next refused connection may be read again.
     next_retry: Cell<Option<Instant>>,
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod access_log;
 pub(crate) mod admission;
+pub(crate) mod detached;
 pub(crate) mod listen;
 pub(crate) mod redact;
 pub(crate) mod request_target;

@@ -22,12 +22,12 @@ use curia_link::{ByteStream, LocalFuture};
 use curia_runtime::{
     pacing::Account,
     requester::{self, Requester},
-    stream::{Detached, Stream},
+    stream::Stream,
     write_buffer::WriteBuffer,
 };
 use futures_lite::future::poll_fn;
 
-use super::{request_target, share::Share};
+use super::{detached::Mobility, request_target, share::Share};
 
 /// Most bytes of one read that is not hyper's. The buffer is on the stack.
 const READ_BYTES_MAX: usize = 8 * 1024;
@@ -92,7 +92,7 @@ pub(crate) struct Connection {
     /// The status with which hyper refused a malformed request.
     unreadable: Cell<Option<u16>>,
     /// Whether any input has been read.
-    begun: Cell<bool>,
+    pub(super) begun: Cell<bool>,
     /// Bytes that were read from the socket but not consumed yet.
     kept: Cell<Option<Box<[u8]>>>,
     /// The result of [`Self::client`], which takes a system call.
@@ -105,6 +105,7 @@ pub(crate) struct Connection {
     pub(crate) account: RefCell<Option<(u64, Arc<Account>)>>,
     /// The client's address, if a standby relays its requests.
     pub(crate) relayed_for: Option<Box<SocketAddr>>,
+    pub(crate) mobility: Cell<Mobility>,
     /// Serves the native protocol, once the response to an upgrade has been sent.
     pub(crate) upgraded: Cell<Option<LocalFuture<'static, ()>>>,
 }
@@ -141,11 +142,12 @@ impl Connection {
             requester: OnceCell::new(),
             account: RefCell::default(),
             relayed_for: None,
+            mobility: Cell::new(Mobility::Free),
             upgraded: Cell::new(None),
         }
     }
 
-    fn stream(&self) -> &RefCell<Stream> {
+    pub(super) fn stream(&self) -> &RefCell<Stream> {
         match &self.transport {
             Transport::Socket(stream) => stream,
             Transport::Link(_) => unreachable!("HTTP/2 does the I/O of a link"),
@@ -264,13 +266,8 @@ impl Connection {
         is_drained && self.begun.get() && self.phase.get() == Phase::Idle && !self.answering.get()
     }
 
-    /// Takes the connection for another executor; `None` if the process has no descriptor left.
-    pub(crate) fn detach(&self) -> Option<Detached> {
-        self.stream().borrow_mut().detach().ok()
-    }
-
     /// Takes the bytes that were read from the socket, but not consumed.
-    pub(crate) fn take_unread(&self) -> Box<[u8]> {
+    pub(super) fn take_unread(&self) -> Box<[u8]> {
         self.kept.take().unwrap_or_default()
     }
 

@@ -1,7 +1,10 @@
-//! Classifies a request for pacing and admission, by its method and target alone.
+//! Classifies a request for pacing, admission and the choice of its executor, by its method and target alone.
 
 use curia_runtime::{pacing::Work, shares::Rank};
 use http::Method;
+use wire::texts::NATIVE_PATH;
+
+use crate::connection::detached::Lasting;
 
 /// How a request is treated under pressure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,10 +65,46 @@ impl Class {
     }
 }
 
+/// Whether `input` begins with a lasting request. It is only a hint, so neither validity nor escapes matter.
+pub(crate) fn lasting(input: &[u8]) -> Option<Lasting> {
+    let target = input
+        .strip_prefix(b"GET ")?
+        .split(|byte| *byte == b' ')
+        .next()?;
+    let target = str::from_utf8(target).ok()?;
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
+    if path == NATIVE_PATH || names.any(|name| name == "watch") {
+        return Some(Lasting::Stream);
+    }
+    let class = Class::of(&Method::GET, Work::Read, Some(query));
+    (class.work == Work::BlockingQuery).then_some(Lasting::BlockingQuery)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::lookup;
+
+    #[test]
+    fn upgrades_watches_and_blocking_queries_are_lasting() {
+        for (request, expected) in [
+            ("GET /v1/native", Some(Lasting::Stream)),
+            ("GET /v1/native?token=t", Some(Lasting::Stream)),
+            ("GET /v1/kv/a?index=7&watch=true", Some(Lasting::Stream)),
+            ("GET /v1/kv/a?index=7", Some(Lasting::BlockingQuery)),
+            (
+                "GET /v1/agent/service/a?hash=b",
+                Some(Lasting::BlockingQuery),
+            ),
+            ("GET /v1/kv/watch?index=0&recurse", None),
+            ("GET /v1/kv/v1/native", None),
+            ("PUT /v1/kv/a?watch", None),
+        ] {
+            let head = format!("{request} HTTP/1.1\r\nReferer: /?a&watch&index=7\r\n\r\n");
+            assert_eq!(lasting(head.as_bytes()), expected, "{request}");
+        }
+    }
 
     #[test]
     fn requests_have_their_classes() {

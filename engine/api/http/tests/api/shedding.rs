@@ -1,4 +1,4 @@
-//! Tests of connections that move to another executor between two requests.
+//! Tests of connections that move to another executor before or after a request.
 
 use curia_testing::{Server, eventually, get, put};
 
@@ -35,4 +35,50 @@ fn a_connection_with_part_of_its_next_request_stays() {
     assert_eq!(client.read().outcome(), (200, "true"));
     client.send(rest);
     assert_eq!(client.read().outcome(), (200, "value"));
+}
+
+const BLOCKING_QUERY: &str = "/v1/kv/missing?index=1&wait=1ms";
+
+fn passing_on(count_to_shed: usize) -> Server {
+    let server = shedding(count_to_shed);
+    server.state().passes_on_lasting = true;
+    server
+}
+
+#[test]
+fn a_connection_leaves_only_for_a_lasting_request_and_takes_its_input_along() {
+    let server = passing_on(0);
+    let mut client = server.client();
+    assert_eq!(client.get("/v1/kv/key").status, 404);
+    assert_eq!(server.state().connections_shed, 0);
+
+    // The value arrives after the move, and looks like a request line that needs escapes.
+    let value = "GET /\"quoted\" HTTP/1.1\r\n";
+    let requests = [get(BLOCKING_QUERY), put("/v1/kv/key", value)].concat();
+    client.send(&requests[..requests.len() - value.len()]);
+    assert_eq!(client.read().status, 404);
+    assert_eq!(server.state().connections_shed, 1);
+    client.send(value.as_bytes());
+    assert_eq!(client.read().outcome(), (200, "true"));
+    assert_eq!(client.get("/v1/kv/key?raw").text(), value);
+}
+
+#[test]
+fn a_connection_that_has_left_for_a_lasting_request_does_not_return() {
+    let server = passing_on(3);
+    let mut client = server.client();
+    for target in [BLOCKING_QUERY, "/v1/kv/missing", BLOCKING_QUERY] {
+        assert_eq!(client.get(target).status, 404);
+    }
+    assert_eq!(server.state().connections_shed, 1);
+}
+
+#[test]
+fn a_relayed_connection_stays() {
+    let server = passing_on(3);
+    server.state().has_remote_clients = true;
+    let mut client = server.client();
+    for target in [BLOCKING_QUERY, "/v1/kv/missing", BLOCKING_QUERY] {
+        assert_eq!(client.get(target).status, 404);
+    }
 }

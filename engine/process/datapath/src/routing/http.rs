@@ -3,14 +3,14 @@
 //! The hot handlers are generic over the gateway, so each crate that starts such a task compiles them. These functions are
 //! not generic, so only this crate does.
 
-use std::{future::poll_fn, net::SocketAddr, pin::pin, ptr};
+use std::{future::poll_fn, io, net::SocketAddr, pin::pin, ptr};
 
-use curia_http::HttpService;
+use curia_http::{DetachedConnection, HttpService};
 use curia_link::{LinkBody, LinkRequest, LocalFuture};
 use curia_runtime::{
     fd_limit::Descriptor,
     pacing::{self, Paced, Work},
-    stream::{Detached, Stream},
+    stream::Stream,
 };
 use curia_state::prefetch::prefetch;
 use http::Response;
@@ -18,14 +18,17 @@ use http::Response;
 use super::any_router::AnyRouter;
 
 /// Starts the task of one connection. `on_shed` gets the connection if the service gives it up.
+///
+/// # Errors
+/// When the kernel gives no ring.
 pub fn spawn_connection(
     service: &HttpService<AnyRouter>,
-    stream: Stream,
+    connection: DetachedConnection,
     descriptor: Descriptor,
-    on_shed: Box<dyn FnOnce(Detached)>,
-) {
+    on_shed: Box<dyn FnOnce(DetachedConnection)>,
+) -> io::Result<()> {
     let service = service.clone();
-    let accepted = service.accept(stream, descriptor);
+    let accepted = service.accept(connection, descriptor)?;
     let client = accepted.client();
     let task = async move {
         // The future is created inside the task, because a captured one would be stored twice.
@@ -40,6 +43,7 @@ pub fn spawn_connection(
         }
     };
     curia_runtime::spawn_local(Paced::new(Work::KeyRequest, task).for_client(client)).detach();
+    Ok(())
 }
 
 /// Starts the task of a connection that a standby in this process relays for `client`.

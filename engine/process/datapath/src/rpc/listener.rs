@@ -330,7 +330,8 @@ impl RpcListener {
         let name = || caller_name(&theirs, &datacenter, address);
         let provisional = security.note_provisional(&caller, claim, name);
         let to = match lane {
-            Lane::Raft(executor) | Lane::Chosen(executor) => self.fronts.for_lane(executor),
+            Lane::Raft(executor) => self.fronts.for_lane(executor),
+            Lane::Chosen(executor) => self.fronts.for_client_lane(executor),
             Lane::Forwarding | Lane::Any => self.fronts.for_server_port(),
         };
         let connection = stream.detach()?;

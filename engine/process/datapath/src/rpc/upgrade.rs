@@ -5,7 +5,7 @@
 //! client ── upgrade ──► client agent (carrier.rs) ── POST /link/native ───────► Dispatcher
 //! ```
 //!
-//! As at the server port, a client's Hello may name a *lane*. Its connection then moves to that executor.
+//! As at the server port, a client's Hello may name a *lane*. Its connection then moves to an executor of that lane.
 //!
 //! Invariant: the sender is a client, whatever its Hello claims. It learns no server's address but the leader's.
 
@@ -18,7 +18,7 @@ use std::{
 
 use curia_acl::ANONYMOUS_SECRET;
 use curia_budget::{Budget, Charge, Kind};
-use curia_http::{DetachedCaller, NativeCaller, NativeService};
+use curia_http::{DetachedConnection, NativeCaller, NativeService};
 use curia_link::{LinkBody, LinkCall, LinkRoutes, LocalFuture};
 use curia_runtime::{
     dial,
@@ -190,18 +190,18 @@ impl RpcListener {
         Ok((serving, hello))
     }
 
-    /// The executor of the lane that a client has named, unless it is this one or no lanes are offered.
+    /// An executor for the lane that a client has named, unless it is this one or no lanes are offered.
     fn other_executor_for(&self, upgraded: &Upgraded) -> Option<u16> {
         let theirs = upgraded.opening.hello.as_ref()?;
         let Lane::Chosen(chosen) = Lane::of_client(theirs) else {
             return None;
         };
-        let executor = self.fronts.for_lane(chosen);
-        (upgraded.own.lanes > 1 && executor != self.channels.index()).then_some(executor)
+        let executor = (upgraded.own.lanes > 1).then(|| self.fronts.for_client_lane(chosen));
+        executor.filter(|executor| *executor != self.channels.index())
     }
 
     /// Starts the task of a connection that another executor has passed on.
-    fn spawn_detached(self: Rc<Self>, detached: DetachedCaller, upgraded: Upgraded) {
+    fn spawn_detached(self: Rc<Self>, detached: DetachedConnection, upgraded: Upgraded) {
         let Phase::Serving(serving) = &*self.phase() else {
             return;
         };

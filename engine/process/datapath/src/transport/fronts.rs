@@ -3,11 +3,17 @@
 //! A request costs more when it crosses to its shard's executor, and each sleeping front costs that executor a
 //! system call per turn. So with default flags and one log, HTTP connections stay with the shard until it is busy,
 //! move to as few fronts as carry the load, and return when the load is gone. With several logs, or an explicit number
-//! of executors, they go to the fronts in turn. Connections to the server port cannot move, and are placed once.
+//! of executors, they go to the fronts in turn.
+//!
+//! Watches, upgraded connections and connections to the server port cannot move, and a blocking query causes its work in
+//! bursts that no average shows. So where there are executors without a log, those serve them from the start.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed},
+use std::{
+    iter,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use curia_runtime::cpu_usage::Usage;
@@ -16,7 +22,7 @@ use super::log_count::LogCount;
 
 /// Executors for each log from which those with a log are left to their shards.
 const EXECUTORS_PER_LOG_MIN: u16 = 4;
-/// Fronts for each log that take connections to the server port, with default flags: so many saturate a shard.
+/// Fronts for each log that take connections which cannot move, with default flags: so many saturate a shard.
 const PORT_FRONTS_PER_LOG_MAX: u16 = 12;
 /// HTTP connections of an executor from which further ones go to the next. The limits on waiting requests are
 /// per executor.
@@ -40,6 +46,8 @@ struct Load {
     seats: Seat,
     /// Thousandths of a processor; [`u32::MAX`] while it gives up connections.
     usage: AtomicU32,
+    /// The connections so far that have named this executor as their lane.
+    lane_placed: AtomicUsize,
 }
 
 impl Load {
@@ -91,6 +99,11 @@ impl Fronts {
         }
     }
 
+    /// Whether `executor` is a front. Otherwise it is left to its shards when they are busy.
+    pub fn is_front(&self, executor: u16) -> bool {
+        executor >= self.first()
+    }
+
     /// Whether HTTP connections move with the load.
     pub fn is_adaptive(&self) -> bool {
         !self.is_count_chosen && self.logs.get() == 1
@@ -115,6 +128,24 @@ impl Fronts {
         lane % self.logs.get()
     }
 
+    /// The executor for a client's requests to the shards of executor `lane`. Each lane has fronts of its own, so that
+    /// batches stay large and a shard wakes few executors.
+    pub fn for_client_lane(&self, lane: u16) -> u16 {
+        let lane = self.for_lane(lane);
+        if self.is_front(lane) {
+            return lane;
+        }
+        let logs = self.logs.get();
+        let mut fronts = (self.executors() - 1 - lane) / logs;
+        if !self.is_count_chosen {
+            fronts = fronts.min(PORT_FRONTS_PER_LOG_MAX);
+        }
+        let placed = self.loads[usize::from(lane)]
+            .lane_placed
+            .fetch_add(1, Relaxed);
+        lane + logs * (1 + (placed % usize::from(fronts)) as u16)
+    }
+
     /// The executor that serves DNS: the front that gets other connections last.
     pub fn for_dns(&self) -> u16 {
         match self.first() {
@@ -125,9 +156,25 @@ impl Fronts {
 
     /// The executor for a new HTTP connection.
     pub fn for_http(&self) -> u16 {
+        self.first_with_room(0..self.executors())
+    }
+
+    /// The front for a connection that leaves its shard's executor with a blocking query. The queries of a front share
+    /// their results, so few fronts are used until they are saturated.
+    pub fn for_blocking_query(&self) -> u16 {
+        self.first_with_room(self.first()..self.executors())
+    }
+
+    /// The same with a watch or an upgrade. It cannot leave a saturated front, so the fronts take turns.
+    pub fn for_stream(&self) -> u16 {
+        self.first_with_room(iter::once(self.for_server_port()))
+    }
+
+    /// The first of `executors` that takes another HTTP connection, or else each front in turn.
+    fn first_with_room(&self, mut executors: impl Iterator<Item = u16>) -> u16 {
         let takes = |load: &Load| !load.is_shedding() && load.connections() < CONNECTIONS_KEPT_MAX;
-        match self.loads.iter().position(takes) {
-            Some(executor) if self.is_adaptive() => executor as u16,
+        match executors.find(|executor| takes(&self.loads[usize::from(*executor)])) {
+            Some(executor) if self.is_adaptive() => executor,
             _ => self.round_robin(&self.http_placed, u16::MAX),
         }
     }
@@ -139,9 +186,10 @@ impl Fronts {
 
     /// Whether [`Self::balance`] needs the machine's idle time, which is slow to read.
     pub fn is_busy(&self, executor: u16, usage: Usage) -> bool {
-        match executor < self.first() {
-            true => usage.thread >= SHARD_BUSY,
-            false => usage.thread >= SATURATED,
+        if self.is_front(executor) {
+            usage.thread >= SATURATED
+        } else {
+            usage.thread >= SHARD_BUSY
         }
     }
 
@@ -203,6 +251,40 @@ mod tests {
         assert_eq!(used.iter().max(), Some(&PORT_FRONTS_PER_LOG_MAX));
         let small = Fronts::new(EXECUTORS_PER_LOG_MIN - 1, 1, false);
         assert!((0..5).all(|_| small.for_server_port() == 0));
+    }
+
+    #[test]
+    fn streams_take_few_fronts_in_turn_until_those_have_many() {
+        let fronts = Fronts::new(32, 1, false);
+        let mut held = Vec::new();
+        let mut last_used_by = |streams: usize| {
+            let placed = (0..streams).map(|_| fronts.for_stream());
+            let placed = placed.inspect(|front| held.push(fronts.seat(*front)));
+            placed.max().unwrap()
+        };
+        assert_eq!(last_used_by(3), 3);
+        let kept = usize::from(PORT_FRONTS_PER_LOG_MAX) * CONNECTIONS_KEPT_MAX;
+        assert_eq!(last_used_by(kept - 3), PORT_FRONTS_PER_LOG_MAX);
+        assert_eq!(last_used_by(31), 31);
+        assert_eq!(fronts.loads[0].connections(), 0);
+    }
+
+    #[test]
+    fn blocking_queries_fill_one_front_after_another() {
+        let fronts = Fronts::new(8, 1, false);
+        assert_eq!([(); 2].map(|()| fronts.for_blocking_query()), [1, 1]);
+        let _held = seats(&fronts, 1, CONNECTIONS_KEPT_MAX);
+        assert_eq!(fronts.for_blocking_query(), 2);
+    }
+
+    #[test]
+    fn a_lane_has_fronts_of_its_own_or_else_the_executor_of_its_shards() {
+        let taken = |executors| {
+            let fronts = Fronts::new(executors, 2, false);
+            [(); 5].map(|()| [0, 1].map(|lane| fronts.for_client_lane(lane)))
+        };
+        assert_eq!(taken(7), [[0, 1]; 5]);
+        assert_eq!(taken(9), [[2, 3], [4, 5], [6, 7], [8, 3], [2, 5]]);
     }
 
     #[test]

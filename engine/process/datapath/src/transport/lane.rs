@@ -12,7 +12,7 @@ pub(crate) enum Lane {
     Raft(u16),
     /// A server forwards requests, which any front may serve.
     Forwarding,
-    /// A client has chosen this executor.
+    /// A client sends the requests for the shards on this executor.
     Chosen(u16),
     /// A client leaves the choice to the server.
     Any,

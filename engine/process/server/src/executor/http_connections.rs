@@ -10,6 +10,7 @@ use curia_datapath::{
         fronts::Seat,
     },
 };
+use curia_http::{DetachedConnection, Lasting};
 use curia_runtime::{
     cpu_usage::Sample,
     fd_limit::Descriptor,
@@ -40,6 +41,8 @@ impl Executor {
         };
         (self.service).configure(limits, config.http_rules.clone(), config.telemetry.clone());
         self.service.set_node_meta(config.node_meta.clone());
+        let is_front = self.place.fronts.is_front(self.core_channels.index());
+        self.service.pass_on_lasting(!is_front);
     }
 
     /// On the first executor: passes a new connection on.
@@ -47,7 +50,7 @@ impl Executor {
         match self.clients.ticket(&socket) {
             Ok(ticket) => self.pass_on(
                 self.place.fronts.for_http(),
-                socket.into(),
+                Detached::from(socket).into(),
                 descriptor,
                 ticket,
             ),
@@ -66,7 +69,7 @@ impl Executor {
         self.core_channels.run_on(to, move |executor: Rc<Self>| {
             curia_runtime::spawn_local(async move {
                 if let Some(connection) = executor.greeter.security.accept_https(socket).await {
-                    executor.serve_http(connection, descriptor, ticket, seat);
+                    executor.serve_http(connection.into(), descriptor, ticket, seat);
                 }
             })
             .detach();
@@ -89,7 +92,7 @@ impl Executor {
     fn pass_on(
         &self,
         to: u16,
-        connection: Detached,
+        connection: DetachedConnection,
         descriptor: Descriptor,
         ticket: Option<ClientTicket>,
     ) {
@@ -101,21 +104,23 @@ impl Executor {
 
     fn serve_http(
         self: Rc<Self>,
-        connection: Detached,
+        connection: DetachedConnection,
         descriptor: Descriptor,
         ticket: Option<ClientTicket>,
         seat: Seat,
     ) {
-        match connection.attach() {
-            Ok(stream) => {
-                let service = self.service.clone();
-                let on_shed = move |shed| {
-                    drop(seat);
-                    self.pass_on(self.shed_to.get(), shed, Descriptor::Ordinary, ticket);
-                };
-                spawn_connection(&service, stream, descriptor, Box::new(on_shed));
-            }
-            Err(error) => log::warn!(target: "agent.http", "connection dropped: {error}"),
+        let service = self.service.clone();
+        let on_shed = move |shed: DetachedConnection| {
+            drop(seat);
+            let to = match shed.lasting {
+                Some(Lasting::Stream) => self.place.fronts.for_stream(),
+                Some(Lasting::BlockingQuery) => self.place.fronts.for_blocking_query(),
+                None => self.shed_to.get(),
+            };
+            self.pass_on(to, shed, Descriptor::Ordinary, ticket);
+        };
+        if let Err(error) = spawn_connection(&service, connection, descriptor, Box::new(on_shed)) {
+            log::warn!(target: "agent.http", "connection dropped: {error}");
         }
     }
 
@@ -139,7 +144,7 @@ impl Executor {
             let now = Sample::take(fronts.is_busy(own, Sample::take(false).since(&last)));
             let (to, count) = fronts.balance(own, now.since(&last)).unwrap_or((own, 0));
             self.shed_to.set(to);
-            self.service.shed(count);
+            self.service.shed(count, fronts.is_front(to));
             last = now;
         }
     }

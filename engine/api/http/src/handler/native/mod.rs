@@ -18,12 +18,12 @@ use std::{
 use curia_config::http_limits::HttpLimits;
 use curia_gateway::{Gateway, metrics::Meter};
 use curia_link::LocalFuture;
-use curia_runtime::{requester::Requester, stream::Detached, write_buffer::WriteBuffer};
+use curia_runtime::{requester::Requester, write_buffer::WriteBuffer};
 use futures_lite::AsyncRead;
 use wire::{Failure, Token};
 
 use super::{context::Context, outgoing_token::OutgoingToken};
-use crate::connection::socket::Connection;
+use crate::connection::{detached::DetachedConnection, socket::Connection};
 
 /// Decides on an upgrade with the token of its request, and returns what then serves the connection. A failure of
 /// the kind `Invalid` means that the servers are too old for it.
@@ -40,24 +40,14 @@ pub struct NativeCaller<G: Gateway> {
     pub(crate) connection: Rc<Connection>,
 }
 
-/// An upgraded connection on its way to [another executor](crate::HttpService::serve_detached).
-pub struct DetachedCaller {
-    pub(crate) socket: Detached,
-    pub(crate) unread: Box<[u8]>,
-    pub(crate) relayed_for: Option<Box<SocketAddr>>,
-}
-
 impl<G: Gateway> NativeCaller<G> {
-    /// Takes an upgraded connection for another executor; `None` if the process has no descriptor left.
+    /// Takes an upgraded connection for [another executor](crate::HttpService::serve_detached); `None` if the process has
+    /// no descriptor left.
     ///
     /// # Panics
     /// If the connection has TLS and a [write half](Self::write_buffer).
-    pub fn detach(self) -> Option<DetachedCaller> {
-        Some(DetachedCaller {
-            socket: self.connection.detach()?,
-            unread: self.connection.take_unread(),
-            relayed_for: self.connection.relayed_for.clone(),
-        })
+    pub fn detach(self) -> Option<DetachedConnection> {
+        self.connection.detach(None)
     }
 
     /// Its address; `None` on a Unix socket.
