@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use curia_harness::{Agent, flags, poll};
+use curia_harness::{Agent, flags, large_machine, poll};
 pub use curia_harness::{PATIENCE as READY_MAX, network::own_network};
 use curia_load::Outcome;
 use secured::{Credentials, SERVER_NAME, Secured};
@@ -346,6 +346,20 @@ impl Cluster {
     /// Adds a command-line argument for the servers that start from now on.
     pub fn add_argument(&mut self, argument: &str) {
         self.arguments.push(argument.into());
+    }
+
+    /// Shows [more processors](large_machine) to the servers on this machine that start from now on.
+    pub fn use_large_machine(&mut self) -> Result<()> {
+        let Location::Local(scratch) = &self.location else {
+            return Ok(());
+        };
+        let environment = large_machine::environment(scratch.path())?;
+        for server in &mut self.servers {
+            if let Server::Local(agent) = server {
+                agent.env.extend_from_slice(&environment);
+            }
+        }
+        Ok(())
     }
 
     /// Sets the executable of the servers that start from now on.

@@ -5,6 +5,8 @@
 
 mod connections;
 mod executors;
+mod generator;
+mod large;
 mod overload;
 mod scaling;
 
@@ -47,8 +49,9 @@ enum Row {
     Overload,
     /// HTTP put on one server with default flags: 2,000 connections against the best rate with fewer.
     Connections,
-    /// `curia benchmark` at the leader of three servers with eight executors: eight shards against one, also after
-    /// restarts.
+    /// Puts, gets and watches with default flags on eight processors: the work that stays on the shard's thread.
+    Large,
+    /// Puts with eight shards against one, with the same fronts and requests in flight for each shard.
     Scaling,
 }
 
@@ -121,6 +124,7 @@ pub fn run(options: &Options) -> Result<()> {
             Row::Get => executors::measure(&mut run, &setup, "get", Op::Get),
             Row::Overload => overload::measure(&mut run, &setup),
             Row::Connections => connections::measure(&mut run, &setup),
+            Row::Large => large::measure(&mut run, &setup),
             Row::Scaling => scaling::measure(&mut run, &setup),
         };
         match result {

@@ -1,28 +1,20 @@
-//! The row `scaling`: eight shards against one, on servers that are left to arrange themselves.
+//! The row `scaling`: eight shards against one, with the same fronts and the same requests in flight for each shard.
 //!
-//! It measures what a user gets. So it transfers no leadership, and its load is `curia benchmark` at the leader's HTTP
-//! address, which sends each put to a random shard. A sample covers a whole run of that command, with the first write
-//! and the removal of its keys.
+//! Its load is `curia benchmark` at the leader, which sends each put to a random shard. A sample covers a whole run of
+//! that command, with the first write and the removal of its keys.
 
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
-
-use curia_harness::poll;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
 
-use super::{METRICS_SETTLE, REQUEST_MAX, SERVERS, Setup};
+use super::{METRICS_SETTLE, REQUEST_MAX, SERVERS, Setup, generator::benchmark};
 use crate::{
-    Error, Result,
+    Result,
     harness::{
         cluster::{
-            Cluster, Node,
             curia::{self, Flags},
-            operator, wait_until,
+            wait_until,
         },
-        report::table::{cells, number},
+        report::table::cells,
     },
     measure::{
         counters::Meter,
@@ -33,38 +25,35 @@ use crate::{
     },
 };
 
-const EXECUTORS: u16 = 8;
 const SHARDS: u16 = 8;
-/// For how long the servers may arrange themselves before they are measured as they are.
-const GATHER_MAX: Duration = Duration::from_secs(10);
+/// A shard's own executor and three fronts: the fewest with which a server leaves an executor to its shard.
+const EXECUTORS_PER_SHARD: u16 = 4;
 
 /// The requests of one comparison.
 #[derive(Clone, Copy)]
 struct Workload {
     name: &'static str,
-    flags: [&'static str; 2],
+    protocol: Protocol,
+    in_flight_per_shard: u32,
 }
 
-const NATIVE: Workload = Workload {
-    name: "native, 4,096 in flight",
-    flags: ["-protocol=native", "-concurrency=4096"],
-};
-const HTTP: Workload = Workload {
-    name: "HTTP, 1,024 in flight",
-    flags: ["-protocol=http", "-concurrency=1024"],
-};
-const RESTARTED: Workload = Workload {
-    name: "native, after the restarts",
-    ..NATIVE
-};
+const WORKLOADS: [Workload; 2] = [
+    Workload {
+        name: "native, 4,096 in flight per shard",
+        protocol: Protocol::Native,
+        in_flight_per_shard: 4096,
+    },
+    Workload {
+        name: "HTTP, 128 in flight per shard",
+        protocol: Protocol::Http,
+        in_flight_per_shard: 128,
+    },
+];
 
-/// What is needed of the result of `curia benchmark`.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Benchmarked {
-    keys: u32,
-    succeeded: u64,
-    rate: f64,
+struct Side {
+    name: String,
+    shards: u16,
+    subject: Subject,
 }
 
 /// One run of `curia benchmark`. A gauge that a build lacks is `None`.
@@ -87,58 +76,28 @@ pub(super) fn measure(run: &mut Run<'_>, setup: &Setup<'_>) -> Result<()> {
     let shape = setup.options.shape.shape();
     let mut sides = Vec::new();
     for (nth, (build, product, shards)) in builds.into_iter().enumerate() {
-        let executors = format!("-executors={EXECUTORS}");
+        let executors = format!("-executors={}", EXECUTORS_PER_SHARD * shards);
         let flags = Flags(vec![executors, format!("-shards={shards}")]);
-        let subject = run.subject(nth, product, &flags, SERVERS, Protocol::Http, shape)?;
-        sides.push((format!("{build}, {flags}"), subject));
-    }
-    await_gathering(run, sides[1].1.cluster(), "the bootstrap")?;
-    compare(run, setup, &mut sides, NATIVE)?;
-    compare(run, setup, &mut sides, HTTP)?;
-    sides.truncate(2);
-    for (name, subject) in &mut sides {
-        run.progress.say(format!("restart {name}"));
-        restart_in_turn(subject.cluster())?;
-    }
-    await_gathering(run, sides[1].1.cluster(), "the last restart")?;
-    compare(run, setup, &mut sides, RESTARTED)?;
-    run.note(
-        "`first ÷ busiest` bounds how many times the writes of one shard eight cores could take. It is not a measured \
-         rate. The last four columns are of the leader of shard 0; crossings and shared writes are per put.",
-    );
-    Ok(())
-}
-
-/// Waits for one server to lead all shards, and notes how long that took.
-fn await_gathering(run: &mut Run<'_>, cluster: &mut Cluster, since: &str) -> Result<()> {
-    let began = Instant::now();
-    cluster.wait_ready()?;
-    let leads_all = |position| cluster.check_leads_all(position, SHARDS).is_ok();
-    let gathered = poll(GATHER_MAX, || {
-        let is_gathered = (0..SERVERS).any(leads_all);
-        is_gathered.then(|| began.elapsed()).ok_or(())
-    });
-    run.note(match gathered {
-        Ok(time) => {
-            let seconds = number(time.as_secs_f64());
-            format!("One server led all shards {seconds} s after {since}.")
-        }
-        Err(()) => format!("No server led all shards within {GATHER_MAX:?} of {since}."),
-    });
-    Ok(())
-}
-
-/// Restarts each server once the cluster can spare it.
-fn restart_in_turn(cluster: &mut Cluster) -> Result<()> {
-    for position in 0..SERVERS {
-        let leader = cluster.wait_ready()?;
-        wait_until("healthy", || {
-            let tolerance = operator::failure_tolerance(&cluster.nodes()[leader])?;
-            Ok((tolerance > 0).then_some(()))
+        let mut subject = run.subject(nth, product, &flags, SERVERS, Protocol::Http, shape)?;
+        let cluster = subject.cluster();
+        wait_until("all shards led by one server", || {
+            let leader = cluster.wait_ready()?;
+            Ok(cluster.check_leads_all(leader, shards).ok())
         })?;
-        cluster.terminate(position)?;
-        cluster.start_server(position)?;
+        sides.push(Side {
+            name: format!("{build}, {flags}"),
+            shards,
+            subject,
+        });
     }
+    for workload in WORKLOADS {
+        compare(run, setup, &mut sides, workload)?;
+    }
+    run.note(
+        "`first ÷ busiest` bounds how many times the writes of one shard a machine with a core for each executor could \
+         take. It is not a measured rate. The last four columns are of the leader of shard 0; crossings and shared \
+         writes are per put.",
+    );
     Ok(())
 }
 
@@ -146,19 +105,19 @@ fn restart_in_turn(cluster: &mut Cluster) -> Result<()> {
 fn compare(
     run: &mut Run<'_>,
     setup: &Setup<'_>,
-    sides: &mut [(String, Subject)],
+    sides: &mut [Side],
     workload: Workload,
 ) -> Result<()> {
-    let samples = run.alternate(workload.name, setup.runner, sides, |(_, subject)| {
-        sample(setup, subject, workload)
+    let samples = run.alternate(workload.name, setup.runner, sides, |side| {
+        sample(setup, side, workload)
     })?;
     let first = &samples[0];
     let title =
         "`curia benchmark` at the leader: µs of CPU time per put, and ratios to the first side";
-    for ((side, _), own) in sides.iter().zip(&samples) {
+    for (side, own) in sides.iter().zip(&samples) {
         let cells = cells! {
             "puts" => workload.name,
-            "side" => side,
+            "side" => side.name,
             "per s" => median(own, |sample| Some(sample.rate)),
             "busiest thread" => median(own, |sample| sample.busiest_us),
             "all servers" => median(own, |sample| Some(sample.servers_us)),
@@ -170,15 +129,18 @@ fn compare(
             "shared writes" => median(own, |sample| sample.shared_writes_per_put),
         };
         run.row(title, cells);
-        let raw = json!({"row": workload.name, "side": side, "samples": own});
+        let raw = json!({"row": workload.name, "side": side.name, "samples": own});
         run.report.raw(&raw);
     }
     Ok(())
 }
 
-fn sample(setup: &Setup<'_>, subject: &mut Subject, workload: Workload) -> Result<Sample> {
-    subject.wait_for_idle_disk()?;
-    let cluster = subject.cluster();
+fn sample(setup: &Setup<'_>, side: &mut Side, workload: Workload) -> Result<Sample> {
+    let in_flight = workload.in_flight_per_shard * u32::from(side.shards);
+    let protocol = workload.protocol.name();
+    let flags = format!("-protocol={protocol} -concurrency={in_flight}");
+    side.subject.wait_for_idle_disk()?;
+    let cluster = side.subject.cluster();
     let leader = cluster.wait_ready()?;
     let leader = &cluster.nodes()[leader];
     let meter = Meter::of(cluster.pids()).with_threads(|position| format!("server-{position}"));
@@ -186,14 +148,14 @@ fn sample(setup: &Setup<'_>, subject: &mut Subject, workload: Workload) -> Resul
     let before = curia::metrics(leader, REQUEST_MAX)?;
     let mut result = None;
     let slice = meter.measure(|| {
-        result = Some(benchmark(setup, leader, workload)?);
+        result = Some(benchmark(setup, leader, &flags)?);
         Ok(Outcome::default())
     })?;
     std::thread::sleep(METRICS_SETTLE);
     let after = curia::metrics(leader, REQUEST_MAX)?;
 
     let result = result.expect("the meter has run the load");
-    let puts = f64::from(result.keys) + result.succeeded as f64;
+    let puts = result.requests();
     let us_per_put = |ns: u64| ns as f64 / 1e3 / puts;
     let per_put = |gauge: &str| Some((after.get(gauge)? - before.get(gauge)?) / puts);
     let threads = slice.cost.threads.ranked();
@@ -206,18 +168,4 @@ fn sample(setup: &Setup<'_>, subject: &mut Subject, workload: Workload) -> Resul
         crossings_per_put: per_put("curia.crossing.calls"),
         shared_writes_per_put: per_put("curia.crossing.shared_writes"),
     })
-}
-
-/// Runs `curia benchmark`, which fails if any request does.
-fn benchmark(setup: &Setup<'_>, at: &Node, workload: Workload) -> Result<Benchmarked> {
-    let mut command = Command::new(setup.curia.binary());
-    // A token or an address in the environment is meant for another cluster.
-    command.env_clear();
-    command.args(["benchmark", "-format=json", "-warm-up=0"]);
-    command.arg(format!("-http-addr={}", at.at(curia::HTTP_PORT)));
-    command.arg(format!("-duration={}us", setup.slice_time.as_micros()));
-    let failure = |why: String| Error::Server(format!("curia benchmark, {}: {why}", workload.name));
-    let output = curia_harness::output(command.args(workload.flags));
-    let output = output.map_err(|why| failure(why.to_string()))?;
-    serde_json::from_str(&output).map_err(|why| failure(why.to_string()))
 }

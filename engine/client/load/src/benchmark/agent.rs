@@ -128,7 +128,7 @@ impl Sessions for Upgrade {
     }
 
     fn connections(&self, in_flight: usize) -> usize {
-        Frames.connections(in_flight)
+        self.lanes() * Frames.connections(in_flight / self.lanes())
     }
 
     fn lanes(&self) -> usize {
