@@ -8,6 +8,7 @@ mod history;
 pub mod listings;
 mod ranges;
 mod sessions;
+mod shared_calls;
 mod signals;
 pub mod ttls;
 mod txn;

@@ -7,6 +7,7 @@
 //! Invariants: each call is answered exactly once, unless it is cancelled; the calls and cancellations of one front
 //! keep their order; tickets rise in the order of arrival at the shard, and none is used twice.
 
+pub mod groups;
 mod ring;
 
 use ahash::AHashMap;

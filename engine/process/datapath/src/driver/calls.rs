@@ -2,7 +2,7 @@
 //!
 //! A request for a shard of this executor goes into the mailbox. Any other joins a batch, which leaves when it is
 //! full or when the tasks that are ready have run: one message and at most one wake-up, without a timer. The
-//! bookkeeping is in [`curia_shard::crossing`].
+//! bookkeeping is in [`curia_shard::crossing`]. Equal blocking queries [share a call](super::shared_calls).
 //!
 //! Invariants: a shard's executor never waits for a front; a request is refused for overload before it is queued.
 
@@ -29,12 +29,15 @@ use curia_runtime::{
 };
 use curia_shard::{
     Answered, Event, Request, Ticket,
-    crossing::{Batches, Call, CallId, Callee, Caller, Origin},
+    crossing::{
+        Batches, Call, CallId, Callee, Caller, Origin,
+        groups::{GroupId, MemberId},
+    },
 };
 use curia_state::KvRow;
 use wire::{Failure, ShardId};
 
-use super::{event_loop::EventLoop, front_sink::FrontSink};
+use super::{event_loop::EventLoop, front_sink::FrontSink, shared_calls::SharedCalls};
 use crate::{
     reply::{
         forwarded::{over_bounds, relay_answer, while_wanted},
@@ -59,6 +62,10 @@ pub enum Responder {
     Native(NativeResponder),
     /// The get of one key on a link.
     Key(GotKey),
+    /// A group of equal blocking queries.
+    Group(GroupId),
+    /// The check of a group's later members.
+    Check(GroupId),
 }
 
 /// The slot in which a task receives its answer.
@@ -70,7 +77,12 @@ pub struct ResponseSlot {
 
 impl Responder {
     /// Delivers the answer. A native connection that it was written to is added to `dirty`, for the caller to flush.
-    fn answer(self, response: Response, dirty: &mut Vec<Rc<WriteBuffer>>) {
+    pub(super) fn answer(
+        self,
+        event_loop: &Rc<EventLoop>,
+        response: Response,
+        dirty: &mut Vec<Rc<WriteBuffer>>,
+    ) {
         match self {
             Self::Task(slot) => {
                 slot.response.set(Some(response));
@@ -83,6 +95,8 @@ impl Responder {
                 }
                 _ => None,
             }),
+            Self::Group(group) => event_loop.answer_group(group, response, dirty),
+            Self::Check(group) => event_loop.answer_check(group, response),
         }
     }
 }
@@ -94,6 +108,8 @@ pub enum CallHandle {
     Local(ShardId, Ticket),
     /// In a shard of the executor with this index.
     Crossing(u16, CallId),
+    /// In a group of equal blocking queries.
+    Member(MemberId),
 }
 
 /// The requests in flight at one executor: those that it has sent to other executors (`caller`), and those that its
@@ -110,6 +126,7 @@ pub(super) struct Calls {
     windows: Windows<(u16, CallId)>,
     /// The queue in which long answers take turns to produce a piece: see [`FrontSink::queue`].
     piece_queue: Rc<Semaphore>,
+    pub(super) shared: SharedCalls,
 }
 
 impl Calls {
@@ -122,6 +139,7 @@ impl Calls {
             answers: RefCell::new(Batches::new(batch_max)),
             windows: Windows::new(),
             piece_queue: Rc::new(Semaphore::new(1)),
+            shared: SharedCalls::default(),
         }
     }
 }
@@ -151,6 +169,23 @@ impl EventLoop {
 
     /// As [`Self::ask`], but the request counts for `client` instead of the running task's client.
     pub fn ask_for(
+        &self,
+        client: ClientId,
+        shard: ShardId,
+        request: Request,
+        responder: Responder,
+    ) -> CallHandle {
+        match request {
+            Request::Read(query) if query.waits() => {
+                self.ask_blocking(client, shard, query, responder)
+            }
+            request => self.ask_alone(client, shard, request, responder),
+        }
+    }
+
+    /// As [`Self::ask_for`], with a call of its own.
+    #[inline]
+    pub(super) fn ask_alone(
         &self,
         client: ClientId,
         shard: ShardId,
@@ -192,6 +227,7 @@ impl EventLoop {
                     self.send_or_schedule(to, full);
                 }
             }
+            CallHandle::Member(member) => self.cancel_member(member),
         }
     }
 
@@ -246,6 +282,7 @@ impl EventLoop {
             }
         };
         curia_runtime::spawn_local(send).detach();
+        curia_runtime::spawn_local(Rc::clone(self).step_groups()).detach();
         curia_runtime::spawn_local(Rc::clone(self).receive(woken)).detach();
     }
 
@@ -292,7 +329,7 @@ impl EventLoop {
                 for (id, answer) in batch {
                     let responder = self.calls.caller.borrow_mut().answered(id);
                     if let Some(responder) = responder {
-                        responder.answer(Response::Whole(answer), dirty);
+                        responder.answer(self, Response::Whole(answer), dirty);
                     }
                 }
             }
@@ -331,12 +368,12 @@ impl EventLoop {
         }
         drop(streams);
         if let Some((responder, pieces)) = first {
-            responder.answer(Response::Pieces(pieces), dirty);
+            responder.answer(self, Response::Pieces(pieces), dirty);
         }
     }
 
     /// Delivers the answers of a turn to their responders, here or on other executors.
-    pub(super) fn answer(&self, answers: &mut Vec<Answered>) {
+    pub(super) fn answer(self: &Rc<Self>, answers: &mut Vec<Answered>) {
         let mut dirty = Vec::new();
         for Answered {
             ticket,
@@ -348,7 +385,7 @@ impl EventLoop {
             match (origin, Response::new(result, proof)) {
                 (None, _) => {}
                 (Some((Origin::Local(responder), _)), response) => {
-                    responder.answer(response, &mut dirty)
+                    responder.answer(self, response, &mut dirty)
                 }
                 (Some((Origin::Front(front, id), _)), Response::Whole(answer)) => {
                     let full = self.calls.answers.borrow_mut().push(front, (id, answer));
@@ -359,8 +396,8 @@ impl EventLoop {
                 (Some((Origin::Front(front, id), client)), Response::Cursor(answer)) => {
                     self.stream(front, id, client, *answer);
                 }
-                (Some((Origin::Front(..), _)), Response::Pieces(_)) => {
-                    unreachable!("a shard's own answer has no pieces")
+                (Some((Origin::Front(..), _)), Response::Pieces(_) | Response::Shared(_)) => {
+                    unreachable!("only a front has such an answer")
                 }
             }
         }

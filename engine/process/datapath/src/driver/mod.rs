@@ -15,4 +15,5 @@ mod mailbox;
 mod raft_frames;
 mod raft_metrics;
 pub mod shard_0_role;
+mod shared_calls;
 pub mod status;

@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
@@ -51,6 +51,8 @@ pub struct StatusCache {
     is_stopping: Arc<AtomicBool>,
     events: Arc<ClusterEvents>,
     ended_sessions: Arc<EndedSessions>,
+    /// The blocking queries of all executors that wait for the call of another.
+    saved_calls: Arc<AtomicUsize>,
     meter: Meter,
     executor: u16,
     updated_ns: Cell<u64>,
@@ -125,6 +127,7 @@ impl StatusCache {
             is_stopping: Arc::clone(&self.is_stopping),
             events: Arc::clone(&self.events),
             ended_sessions: Arc::clone(&self.ended_sessions),
+            saved_calls: Arc::clone(&self.saved_calls),
             meter: self.meter.meters().of(executor),
             executor,
             updated_ns: Cell::new(0),
@@ -375,6 +378,9 @@ impl StatusCache {
             }
             shared.status.insert(*shard, status);
         }
+        if self.executor == 0 {
+            waiters += self.saved_calls.load(Ordering::Relaxed);
+        }
         let log = core.log_stats();
         let counters = [
             ("curia.raft.elections", elections as f64),
@@ -444,6 +450,11 @@ impl StatusCache {
         let commit_index = move || cache.status(ShardId(0)).commit.0;
         let meters = Arc::clone(self.meter.meters());
         curia_runtime::spawn_local(meters.record_activity(commit_index)).detach();
+    }
+
+    /// Records that this executor's number of blocking queries without a call of their own has changed.
+    pub(super) fn count_saved_calls(&self, before: usize, now: usize) {
+        (self.saved_calls).fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Sets a gauge of this executor that its core does not know. `None` removes it.

@@ -7,3 +7,4 @@ pub mod reserved;
 pub mod response;
 pub mod rows;
 mod shared_count;
+pub mod shared_result;

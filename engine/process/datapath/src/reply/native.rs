@@ -11,6 +11,7 @@ use std::{
     rc::Rc,
 };
 
+use bytes::Bytes;
 use curia_gateway::{
     Answer, AnswerBody,
     audit::{Audited, Effect},
@@ -28,7 +29,7 @@ use curia_runtime::{
 use curia_state::{KvList, KvRow};
 use futures_channel::mpsc::UnboundedSender;
 use wire::{
-    Failure, Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId,
+    Failure, Frame, FrameKind, Index, Reply as WireReply, ReplyBody, ReplyMeta, RequestId, ShardId,
     encode_rows_reply_with_ttls,
 };
 
@@ -138,6 +139,22 @@ impl NativeSink {
             .push(|out| encode_rows_reply_with_ttls(self.shard, self.request, meta, rows, out));
     }
 
+    /// Sends the encoded reply of a read that has succeeded.
+    fn push_encoded(&self, payload: Bytes) {
+        if let Some(audited) = self.audited.take() {
+            audited.complete(200);
+        }
+        let frame = Frame {
+            kind: FrameKind::Reply,
+            shard: self.shard,
+            request: self.request,
+            flags: 0,
+            payload,
+            blob: Bytes::new(),
+        };
+        self.write_buffer.push(|out| frame.encode(out));
+    }
+
     /// Encodes an answer that fits into one frame and into the buffer; returns any other.
     fn push_now(&self, response: Response) -> Result<(), Box<Response>> {
         let has_room = |bytes| self.write_buffer.has_room(bytes);
@@ -166,6 +183,10 @@ impl NativeSink {
             Response::Whole(Whole::Read(meta, WholeBody::Status(status))) => {
                 self.push(&with_meta(meta, ReplyBody::Status(status)));
             }
+            Response::Shared(result) => match result.short_reply() {
+                Some(payload) if has_room(payload.len()) => self.push_encoded(payload.clone()),
+                _ => return Err(Box::new(Response::Shared(result))),
+            },
             response => return Err(Box::new(response)),
         }
         Ok(())
@@ -298,7 +319,7 @@ fn rows_bytes(rows: &[KvRow]) -> usize {
     rows.iter().map(|row| row.as_ref().wire_bytes()).sum()
 }
 
-fn with_meta(meta: ReplyMeta, body: ReplyBody) -> WireReply {
+pub(super) fn with_meta(meta: ReplyMeta, body: ReplyBody) -> WireReply {
     WireReply {
         index: meta.index,
         known_leader: meta.known_leader,

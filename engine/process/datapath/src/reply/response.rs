@@ -3,6 +3,8 @@
 //! Most answers are [`Whole`], and cross to another executor as they are: rows and documents are shared, not
 //! copied. A cursor over the state stays on its executor, which sends it in pieces.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use curia_gateway::{
     Answer, AnswerBody, Written, flow_control::ReplyStream, open_views::OpenView,
@@ -17,6 +19,7 @@ use wire::{ClusterStatus, Failure, ReplyMeta};
 use super::{
     forwarded::{Attempt, WriteResult, refused_read, rows_read, settle, unexpected_reply},
     rows::Rows,
+    shared_result::SharedResult,
 };
 
 /// The answer of one of this server's shards.
@@ -27,6 +30,8 @@ pub enum Response {
     Cursor(Box<Answer<Rows>>),
     /// A result that another executor sends in pieces.
     Pieces(ReplyStream),
+    /// A result that other blocking queries of this executor have too.
+    Shared(Rc<SharedResult>),
 }
 
 /// An answer that any executor can hold.
@@ -114,7 +119,7 @@ impl From<ReadAnswer> for Response {
     }
 }
 
-fn answer(meta: &ReplyMeta, body: AnswerBody<Rows>) -> Answer<Rows> {
+pub(super) fn answer(meta: &ReplyMeta, body: AnswerBody<Rows>) -> Answer<Rows> {
     Answer {
         index: meta.index,
         known_leader: meta.known_leader,
@@ -182,6 +187,7 @@ impl Response {
             Self::Whole(Whole::Read(_, WholeBody::Document(text))) => Some(text.len()),
             Self::Whole(Whole::Read(_, WholeBody::Listing(listing))) => Some(listing.text_bytes()),
             Self::Cursor(answer) if matches!(answer.body, AnswerBody::Document(_)) => None,
+            Self::Shared(result) => Some(result.document_bytes()),
             _ => Some(0),
         }
     }
@@ -199,6 +205,7 @@ impl Response {
             Self::Whole(Whole::Write(_)) => Attempt::Settled(Err(unexpected_reply())),
             Self::Cursor(answer) => Attempt::Settled(Ok(*answer)),
             Self::Pieces(pieces) => Box::pin(rows_read(pieces, waits)).await,
+            Self::Shared(result) => Attempt::Settled(Ok(result.answer())),
         }
     }
 }

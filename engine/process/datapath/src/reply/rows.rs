@@ -2,6 +2,9 @@
 //!
 //! The reader cannot tell them apart, and never holds more than one piece of each shard in memory.
 
+use std::{rc::Rc, vec};
+
+use curia_budget::Charge;
 use curia_gateway::{
     RowBatch, RowStream,
     flow_control::{Piece, ReplyStream, SharedRows},
@@ -28,6 +31,8 @@ pub enum Rows {
     },
     /// The rows of all shards, in key order.
     Merged(Box<Merged>),
+    /// The batches of a [shared result](super::shared_result).
+    Gathered(vec::IntoIter<Rc<GatheredBatch>>),
 }
 
 impl Rows {
@@ -88,6 +93,14 @@ pub enum Batch {
     Shared(Box<SharedRows>),
     /// From the leader, or from a merge.
     Remote(Vec<WireRow>),
+    /// From a [shared result](super::shared_result).
+    Gathered(Rc<GatheredBatch>),
+}
+
+/// A batch that several readers have. It counts until the last has sent it.
+pub struct GatheredBatch {
+    pub(super) batch: Batch,
+    pub(super) _charge: Charge,
 }
 
 impl Batch {
@@ -128,6 +141,12 @@ impl RowStream for Rows {
                 }
                 (!rows.is_empty()).then(|| Ok(Batch::local(rows, ttls_ms)))
             }
+            Self::Gathered(batches) => {
+                if batches.len() > 1 {
+                    let_others_run().await;
+                }
+                batches.next().map(|batch| Ok(Batch::Gathered(batch)))
+            }
             Self::Merged(merged) => Box::pin(merged.next_batch()).await.transpose(),
             Self::Remote { first, rest } => loop {
                 if let Some(batch) = first.take().filter(|batch| batch.len() > 0) {
@@ -163,6 +182,7 @@ impl RowBatch for Batch {
             Self::Timed(timed) => timed.len(),
             Self::Shared(shared) => shared.rows.len(),
             Self::Remote(rows) => rows.len(),
+            Self::Gathered(gathered) => gathered.batch.len(),
         }
     }
 
@@ -172,6 +192,7 @@ impl RowBatch for Batch {
             Self::Timed(timed) => timed.row(at),
             Self::Shared(shared) => shared.rows.row(at),
             Self::Remote(rows) => rows[at].borrow(),
+            Self::Gathered(gathered) => gathered.batch.row(at),
         }
     }
 
@@ -182,6 +203,7 @@ impl RowBatch for Batch {
             Self::Timed(timed) => timed.ttl_ms(at),
             Self::Shared(shared) => shared.rows.ttl_ms(at),
             Self::Remote(rows) => rows[at].ttl_ms,
+            Self::Gathered(gathered) => gathered.batch.ttl_ms(at),
         }
     }
 
@@ -191,6 +213,7 @@ impl RowBatch for Batch {
             Self::Timed(timed) => timed.to_row(at),
             Self::Shared(shared) => shared.rows.to_row(at),
             Self::Remote(rows) => rows[at].clone(),
+            Self::Gathered(gathered) => gathered.batch.to_row(at),
         }
     }
 }

@@ -565,7 +565,7 @@ impl BlockingQueries {
 }
 
 /// Frees the memory of a large table that has become empty.
-fn give_back<K, V>(table: &mut AHashMap<K, V>) {
+pub(crate) fn give_back<K, V>(table: &mut AHashMap<K, V>) {
     if table.is_empty() && table.capacity() > EMPTY_TABLE_KEPT_MAX {
         *table = AHashMap::new();
     }

@@ -56,14 +56,18 @@ impl Topic {
                     && tables.tombstones.view().max_stamp(prefix) == 0;
                 is_empty.then(|| Self::Segment(Bytes::copy_from_slice(segment)))
             }
-            (_, Some(ShardQuery::Record(RecordQuery::Catalog(query)))) => {
-                // A narrowed list depends on any field of an instance, so it wakes at once.
-                let narrow = &query.narrow;
-                let is_whole = narrow.filter.is_empty() && narrow.node_meta.is_empty();
-                (is_whole && query.about == About::Services).then_some(Self::Services)
-            }
-            _ => None,
+            _ => Self::of_record(record?),
         }
+    }
+
+    /// The topic of a query about records, if it has one.
+    pub fn of_record(record: &ShardQuery) -> Option<Self> {
+        let ShardQuery::Record(RecordQuery::Catalog(query)) = record else {
+            return None;
+        };
+        // A narrowed list depends on any field of an instance, so it wakes at once.
+        let is_whole = query.narrow.filter.is_empty() && query.narrow.node_meta.is_empty();
+        (is_whole && query.about == About::Services).then_some(Self::Services)
     }
 }
 

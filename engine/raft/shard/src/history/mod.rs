@@ -167,6 +167,12 @@ impl Changes {
         !self.caught_up || self.gone || !self.kept.is_empty()
     }
 
+    /// A cursor up to which the watched keys have not changed; `None` if the history does not reach back that far.
+    pub fn quiet_until(&self) -> Option<Cursor> {
+        let before = |first: &Kept| Cursor::behind(Index(first.at.index.0 - 1));
+        (!self.gone).then(|| self.kept.first().map_or(self.next, before))
+    }
+
     /// The [work](crate::work) of finding them.
     pub(crate) fn units(&self) -> u64 {
         (2 + self.kept.len() / 4 + self.scanned / SCANNED_PER_UNIT) as u64
@@ -454,7 +460,8 @@ impl History {
     }
 }
 
-fn advance(query: &mut Query, to: Cursor) {
+/// Moves the cursor of a watch ahead to `to`.
+pub(crate) fn advance(query: &mut Query, to: Cursor) {
     if let QueryBody::KvWatch {
         from: WatchFrom::Cursor(after),
         ..
