@@ -78,6 +78,8 @@ struct Measured {
     slices: Vec<Slice>,
     /// For curia, the CPU time per operation of the leader's main thread, which runs Raft; microseconds.
     raft_us: Vec<Option<f64>>,
+    /// For curia with watchers, the same for a change of a key that nobody watches.
+    unwatched_raft_us: Vec<Option<f64>>,
 }
 
 /// Runs it.
@@ -120,6 +122,24 @@ pub fn run(options: &Options) -> Result<()> {
                 "p99" => ratios(&own.slices, &before.slices, Slice::p99_ms).median(),
             };
             run.row("curia ÷ the earlier build", cells);
+        }
+        for measured in all
+            .iter()
+            .filter(|measured| !measured.unwatched_raft_us.is_empty())
+        {
+            let per_change = |us: &Option<f64>| Some((*us)? * workload.clients as f64);
+            let watched = Vec::from_iter(measured.raft_us.iter().map(per_change));
+            let cells = cells! {
+                "operation" => workload.title,
+                "build" => measured.subject,
+                "watched µs" => median(&watched, |us| *us),
+                "unwatched µs" => median(&measured.unwatched_raft_us, |us| *us),
+                "ratio" => ratios(&watched, &measured.unwatched_raft_us, |us| *us),
+            };
+            run.row(
+                "Raft's thread for one change, with ÷ without watchers",
+                cells,
+            );
         }
         for measured in &all {
             run.report.raw(&Row {
@@ -180,16 +200,21 @@ fn measure(
     let runner = Runner::new(rounds as usize).with_warm_up();
     let slices = run.alternate(workload.name, runner, &mut subjects, |subject| {
         let (_, _, prepared, cluster) = subject;
-        prepared.measure(cluster)
+        let slice = prepared.measure(cluster)?;
+        let unwatched = prepared.measure_unwatched(cluster, &slice)?;
+        Ok((slice, unwatched))
     })?;
     let mut all = Vec::new();
     for ((subject, leader, ..), slices) in subjects.into_iter().zip(slices) {
         let main_us = |slice: &Slice| slice.us_per_success(slice.cost.threads.ns_of(leader?)?);
+        let (slices, unwatched): (Vec<_>, Vec<_>) = slices.into_iter().unzip();
         let raft_us = slices.iter().map(main_us).collect();
+        let unwatched_raft_us = unwatched.iter().flatten().map(main_us).collect();
         all.push(Measured {
             subject,
             slices,
             raft_us,
+            unwatched_raft_us,
         });
     }
     Ok(all)

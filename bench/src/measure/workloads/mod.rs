@@ -8,14 +8,18 @@ mod grpc;
 mod http;
 mod watchers;
 
-use std::{net::SocketAddr, thread::sleep, time::Duration};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use data::{Data, Expected};
 use watchers::Watchers;
 
 use crate::{
     Result,
-    harness::cluster::{Cluster, Product},
+    harness::cluster::{Cluster, Product, client_agent::ClientAgent, curia::HTTP_PORT},
     measure::{
         counters::Meter,
         load::{Grpc, Http, Load, Mux, Op, Outcome, Rung, Until, Unwatched, rung},
@@ -27,6 +31,8 @@ use crate::{
 const TRANSACTION_KEYS: usize = 16;
 /// The watchers of one key.
 const WATCHERS: usize = 1000;
+/// The last byte of the address of the first client agent.
+const AGENT_HOST: u8 = 250;
 /// The TTL of a session, seconds. None expires during a run.
 const TTL_S: u32 = 3600;
 /// The TTL of one more session, seconds. The shortest TTL sets the pace of curia's lease clock.
@@ -74,11 +80,13 @@ pub struct Workload {
     pub clients: usize,
     /// Requests or changes in a slice.
     requests: u64,
+    /// Whether the watchers connect to a client agent of the leader.
+    has_agent: bool,
 }
 
 /// All workloads. The first two are controls, whose figures other benchmarks also give.
 #[rustfmt::skip]
-pub const WORKLOADS: [Workload; 13] = [
+pub const WORKLOADS: [Workload; 15] = [
     row("put",         "put, 256 B",                    Call::Put,           1024,   256,       64,       4096),
     row("get",         "get, 256 B",                    Call::Get,           1024,   256,       64,       8192),
     row("put-64k",     "put, 64 KiB",                   Call::Put,           128,    64 << 10,  8,        256),
@@ -90,6 +98,8 @@ pub const WORKLOADS: [Workload; 13] = [
     row("names-10000", "names of 10,000 keys",          Call::Names,         10_000, 128,       2,        48),
     row("watch",       "event, 1,000 watches",          Call::Watch,         1,      256,       WATCHERS, 10),
     row("blocking",    "event, 1,000 blocking queries", Call::BlockingQuery, 1,      256,       WATCHERS, 10),
+    row("agent-watch", "the watches, at a client agent", Call::Watch,        1,      256,       WATCHERS, 10).at_agent(),
+    row("agent-blocking", "the queries, at a client agent", Call::BlockingQuery, 1,  256,       WATCHERS, 10).at_agent(),
     row("renew",       "session renewal",               Call::Renew,         8192,   0,         64,       8192),
     row("check",       "update of a check",             Call::UpdateCheck,   4096,   0,         64,       8192),
 ];
@@ -111,10 +121,18 @@ const fn row(
         value_bytes,
         clients,
         requests,
+        has_agent: false,
     }
 }
 
 impl Workload {
+    const fn at_agent(self) -> Self {
+        Self {
+            has_agent: true,
+            ..self
+        }
+    }
+
     /// The workload that is called `name`, or an error that lists all names.
     pub fn named(name: &str) -> std::result::Result<Self, String> {
         let found = WORKLOADS.into_iter().find(|it| it.name == name);
@@ -123,6 +141,9 @@ impl Workload {
 
     /// Whether a product has the request. Consul has no `?watch`, and etcd no catalog.
     pub fn runs_on(&self, product: &Product) -> bool {
+        if self.has_agent {
+            return matches!(product, Product::Curia(_));
+        }
         !matches!(
             (self.call, product),
             (Call::Watch, Product::Consul(_)) | (Call::UpdateCheck, Product::Etcd(_))
@@ -136,6 +157,7 @@ pub struct Prepared {
     data: Data,
     writer: Box<dyn Load>,
     clients: Clients,
+    _agent: Option<ClientAgent>,
 }
 
 enum Clients {
@@ -162,7 +184,14 @@ impl Prepared {
             Call::Renew => data.replace_names(|| http::create_session(address, TTL_S))?,
             _ => drop(run(cluster, &mut *writer, &mut data, fill(&workload))?),
         }
+        let agent = workload
+            .has_agent
+            .then(|| start_agent(&workload, cluster, leader))
+            .transpose()?;
         let clients = if matches!(workload.call, Call::Watch | Call::BlockingQuery) {
+            let address = agent
+                .as_ref()
+                .map_or(address, |agent| agent.node.at(HTTP_PORT));
             let key = data.first_name();
             Clients::Watchers(Watchers::open(is_etcd, address, &workload, key, &expected)?)
         } else {
@@ -175,6 +204,7 @@ impl Prepared {
             data,
             writer,
             clients,
+            _agent: agent,
         })
     }
 
@@ -185,6 +215,7 @@ impl Prepared {
             data,
             writer,
             clients,
+            ..
         } = self;
         if workload.call == Call::Get {
             // A cache of responses would otherwise hide the cost of rendering a value.
@@ -220,6 +251,54 @@ impl Prepared {
             }),
         })
     }
+
+    /// After a slice with watchers: makes as many changes at the same pace, of a key that nobody watches.
+    pub fn measure_unwatched(
+        &mut self,
+        cluster: &Cluster,
+        watched: &Slice,
+    ) -> Result<Option<Slice>> {
+        if !matches!(
+            (&self.clients, cluster.product()),
+            (Clients::Watchers(_), Product::Curia(_))
+        ) {
+            return Ok(None);
+        }
+        let mut data = Data::new(&Workload {
+            name: "unwatched",
+            ..self.workload
+        });
+        let changes = self.workload.requests;
+        let interval = watched.outcome.elapsed / changes as u32 + watchers::PAUSE;
+        let meter = Meter::of(cluster.pids()).with_threads(|_| String::new());
+        let slice = meter.measure(|| {
+            let mut outcome = Outcome::default();
+            for _ in 0..changes {
+                let began = Instant::now();
+                let change = rung(Op::Put, 1, Until::Requests(1));
+                outcome.merge(&run(cluster, &mut *self.writer, &mut data, change)?);
+                sleep(interval.saturating_sub(began.elapsed()));
+            }
+            Ok(outcome)
+        });
+        slice.map(Some)
+    }
+}
+
+/// Starts a client agent that is attached to the leader. Each workload's has its own address, as ports are freed late.
+fn start_agent(workload: &Workload, cluster: &Cluster, leader: usize) -> Result<ClientAgent> {
+    let server = &cluster.nodes()[leader];
+    let [a, b, c, _] = server.ip.octets();
+    let ip = Ipv4Addr::new(a, b, c, AGENT_HOST + u8::from(workload.call == Call::Watch));
+    let home = server
+        .data_dir
+        .parent()
+        .expect("it is in the cluster's folder");
+    let key = Vec::from_iter(cluster.cluster_key().cloned());
+    let binary = cluster.product().binary();
+    let mut agent = ClientAgent::start(binary, workload.name, ip, server, home, &key)?;
+    agent.attach_to(server)?;
+    Ok(agent)
 }
 
 fn load(

@@ -28,7 +28,7 @@ use crate::{
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause after a change has reached all watchers, in which the server takes their next queries.
-const PAUSE: Duration = Duration::from_millis(30);
+pub(super) const PAUSE: Duration = Duration::from_millis(30);
 
 /// The watchers of a workload.
 pub(super) struct Watchers {
