@@ -15,6 +15,7 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use curia_acl::Resource;
+use curia_collections::Collect;
 use curia_fsm::records::RecordOp;
 use curia_gateway::{
     AnswerBody, Gateway,
@@ -295,7 +296,7 @@ impl<G: Gateway> AntiEntropy<G> {
                 Item::Service(id) => Some(&local.services().get(id)?.definition.token),
                 Item::Check(id) => Some(&local.checks().get(id)?.definition.token),
             });
-            let tokens: BTreeSet<_> = tokens.filter(|token| !token.is_empty()).collect();
+            let tokens = tokens.filter(|token| !token.is_empty()).collect_set();
             tokens.into_iter().cloned().collect()
         })
     }

@@ -14,6 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use curia_collections::ColdSort;
 use curia_registry::local::{Kept, Local, Place, Stored};
 
 /// What the name of an unfinished file ends with.
@@ -175,7 +176,7 @@ fn files_of(folder: &Path) -> (Vec<PathBuf>, Vec<String>) {
             Err(error) => unseen.push(failed(&path, error)),
         }
     }
-    files.sort();
+    files.cold_sort();
     (files, unseen)
 }
 

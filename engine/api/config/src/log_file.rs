@@ -21,6 +21,8 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use curia_collections::ColdSort;
+
 use crate::{journal, options::LogFileOptions};
 
 /// How long a program that has renamed the file may take to create the next one. logrotate fails if that exists.
@@ -290,7 +292,7 @@ fn remove_oldest(path: &Path, older_max: usize) -> io::Result<()> {
     for entry in fs::read_dir(path.parent().unwrap_or(path))? {
         older.extend(Some(entry?.path()).filter(is_older));
     }
-    older.sort();
+    older.cold_sort();
     let gone = older.len().saturating_sub(older_max);
     older[..gone].iter().try_for_each(fs::remove_file)
 }

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use curia_collections::{ColdSort, Collect};
 use curia_config::{acl::Secret, security::KEY_FILE};
 use curia_io::{Dir, Disk, owned_dir::replace_file, private};
 use curia_state::records::catalog::SERF_HEALTH;
@@ -112,7 +113,7 @@ fn set_fields(source: &Value, names: &str) -> Map<String, Value> {
     let names = names.split_whitespace().filter(is_kept);
     names
         .map(|name| (name.to_owned(), source[name].clone()))
-        .collect()
+        .collect_by_extend()
 }
 
 fn text<'v>(value: &'v Value, name: &str) -> &'v str {
@@ -151,7 +152,7 @@ impl Imported {
             }
         }
         imported.read_tokens(from)?;
-        imported.invalid.sort();
+        imported.invalid.cold_sort();
         Ok(imported)
     }
 
@@ -337,7 +338,7 @@ impl Imported {
         }
         // Release 0.4 marks the imports of a standby.
         present.push(to.join(UNFINISHED));
-        let wanted = BTreeSet::from_iter(self.files.keys().map(|path| to.join(path)));
+        let wanted = self.files.keys().map(|path| to.join(path)).collect_set();
         for path in present {
             if !wanted.contains(&path) && path.is_file() {
                 fs::remove_file(path)?;

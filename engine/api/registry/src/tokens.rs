@@ -29,6 +29,7 @@ use std::{
     },
 };
 
+use curia_collections::Collect;
 use curia_config::acl::{AclTokens, Secret};
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
@@ -270,10 +271,10 @@ impl View {
 
 /// The contents of the file that holds these tokens.
 pub fn encode(set: &BTreeMap<TokenKind, Secret>) -> Vec<u8> {
-    let tokens: BTreeMap<&str, &str> = set
+    let tokens = set
         .iter()
         .map(|(kind, secret)| (kind.name(), secret.expose()))
-        .collect();
+        .collect_map();
     json!({"Version": VERSION, "Tokens": tokens})
         .to_string()
         .into_bytes()

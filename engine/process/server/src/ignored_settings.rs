@@ -1,6 +1,6 @@
 //! The settings that a running agent does not apply, for `curia status`.
 
-use std::collections::BTreeSet;
+use curia_collections::Collect;
 
 /// Most names that are reported. The log has all.
 const NAMES_MAX: usize = 16;
@@ -19,7 +19,7 @@ pub struct IgnoredSettings {
 impl IgnoredSettings {
     /// The names, in alphabetical order.
     pub fn names(&self) -> Vec<String> {
-        let mut names = BTreeSet::from_iter(self.unusable.iter().map(String::as_str));
+        let mut names = self.unusable.iter().map(String::as_str).collect_set();
         names.extend(self.awaiting_restart.iter().chain(&self.closed_ports));
         names
             .into_iter()

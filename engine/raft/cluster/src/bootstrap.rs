@@ -36,6 +36,7 @@
 
 use std::collections::BTreeMap;
 
+use curia_collections::ColdSort;
 use wire::{
     Bootstrap, BootstrapAnswer, ClusterId, Depths, Hello, Member, ServerId,
     limits::{MEMBERS_MAX, VOTERS_MAX},
@@ -116,7 +117,7 @@ impl Seen {
             ..listed(hello)
         };
         let mut known: Vec<Member> = self.fresh(now_ns).map(marked).collect();
-        known.sort_by_key(|member| !member.leader);
+        known.cold_sort_by_key(|member| !member.leader);
         known.truncate(MEMBERS_MAX);
         known
     }
@@ -188,7 +189,7 @@ impl Seen {
                 "found {found} of {expect} servers expected{uncounted}"
             ));
         }
-        members.sort_by_key(|member| member.raft_id);
+        members.cold_sort_by_key(|member| member.raft_id);
         members.truncate(VOTERS_MAX);
         if members[0].raft_id != own.member.raft_id {
             return Step::Wait(format!(

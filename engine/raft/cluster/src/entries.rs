@@ -8,6 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use curia_collections::ColdSort;
+
 /// Whose an entry of a data directory is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
@@ -76,7 +78,7 @@ pub fn list(data_dir: &Path) -> io::Result<Vec<(PathBuf, Entry)>> {
             .map(|it| Ok(it?.path()))
             .collect::<io::Result<_>>()?,
     };
-    paths.sort_unstable();
+    paths.cold_sort();
     let with_kind = |path: PathBuf| {
         let kind = Entry::of(&path);
         (path, kind)

@@ -9,8 +9,7 @@
 //! Invariant: absence never reduces the voters below three or `min_quorum`, and removes no server before
 //! `reconnect_timeout`.
 
-use std::collections::BTreeSet;
-
+use curia_collections::Collect;
 use curia_fsm::{Feature, level::SERVING_MIN};
 use wire::{PeerSet, limits::VOTERS_MAX};
 
@@ -319,7 +318,7 @@ fn shrink(view: &View, server: &Server) -> Option<Change> {
 /// The result is below the limit, so that a zone that returns can be promoted.
 fn zone_voters(view: &View) -> usize {
     let eligible = view.servers.iter().filter(|it| !it.is_read_replica());
-    let zones: BTreeSet<&str> = eligible.filter_map(|it| view.zone(it)).collect();
+    let zones = eligible.filter_map(|it| view.zone(it)).collect_set();
     let without_zone = view.voters().filter(|it| view.zone(it).is_none());
     (zones.len() + without_zone.count()).clamp(VOTERS_MIN, VOTERS_MAX - 1)
 }

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use curia_collections::Collect;
 use wire::{
     Hello, Index, Member, PeerSet, ServerId, ShardId,
     incarnation::{Affiliation, Incarnation},
@@ -165,7 +166,7 @@ impl Directory {
         let others = self.members().map(|member| member.raft_id);
         let others = others.filter(|id| *id != self.own && self.is_listed());
         let addressed = others.filter_map(|id| Some((id, self.address_of(id)?.to_owned())));
-        addressed.collect()
+        addressed.collect_map()
     }
 
     /// Whether this server was removed from the system shard's peer set.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use curia_collections::ColdSort;
 use curia_state::ends::{Cause, SessionEnd};
 use serde::{Deserialize, Serialize};
 
@@ -127,7 +128,7 @@ pub fn merged(reports: &[(String, Vec<Recorded>)]) -> Vec<(&str, Recorded)> {
     for (server, records) in reports {
         parts.extend(records.iter().map(|record| (server.as_str(), record)));
     }
-    parts.sort_by_key(|(_, it)| (it.end.node.is_empty(), it.time_ns));
+    parts.cold_sort_by_key(|(_, it)| (it.end.node.is_empty(), it.time_ns));
     let mut by_id = BTreeMap::<&str, Vec<(&str, Recorded)>>::new();
     for (server, part) in parts {
         let ends = by_id.entry(&part.end.id).or_default();
@@ -137,7 +138,7 @@ pub fn merged(reports: &[(String, Vec<Recorded>)]) -> Vec<(&str, Recorded)> {
         match fitting.min_by_key(|(_, it)| it.time_ns.abs_diff(part.time_ns)) {
             Some((_, Recorded { end, .. })) => {
                 end.keys.extend_from_slice(&part.end.keys);
-                end.keys.sort();
+                end.keys.cold_sort();
                 end.keys.dedup();
                 end.more_keys |= part.end.more_keys;
             }
@@ -146,7 +147,7 @@ pub fn merged(reports: &[(String, Vec<Recorded>)]) -> Vec<(&str, Recorded)> {
     }
     let mut all = Vec::from_iter(by_id.into_values().flatten());
     all.retain(|(_, it)| !it.end.is_destroy_without_keys());
-    all.sort_by_key(|(_, it)| std::cmp::Reverse((it.time_ns, it.end.index)));
+    all.cold_sort_by_key(|(_, it)| std::cmp::Reverse((it.time_ns, it.end.index)));
     all
 }
 

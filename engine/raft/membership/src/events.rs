@@ -5,6 +5,7 @@
 //!
 //! Invariant: an event displaces only older ones of its own kind, and one about a client agent none about a server.
 
+use curia_collections::ColdSort;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -349,7 +350,7 @@ pub fn merged(logs: Vec<(String, EventLog)>) -> Vec<(String, ClusterEvent)> {
     for (server, log) in logs {
         all.extend((log.events.into_iter().rev()).map(|event| (server.clone(), event)));
     }
-    all.sort_by_key(|(_, event)| std::cmp::Reverse(event.last_ns));
+    all.cold_sort_by_key(|(_, event)| std::cmp::Reverse(event.last_ns));
     all
 }
 

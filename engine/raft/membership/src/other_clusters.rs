@@ -3,6 +3,8 @@
 //! A cluster that works after it has met another one was not replaced by it. That tells a mistaken recovery from a real
 //! one, even when the cluster loses its quorum later.
 
+use curia_collections::ColdSort;
+
 use crate::{Greeting, clients::Incarnation};
 
 /// Most servers that are remembered.
@@ -51,7 +53,7 @@ impl OtherClusters {
             .filter(|met| now_ns < met.last_ns + RUNNING_NS);
         let mut servers =
             Vec::from_iter(running.map(|met| format!("{} at {}", met.name, met.address)));
-        servers.sort_unstable();
+        servers.cold_sort();
         servers
     }
 

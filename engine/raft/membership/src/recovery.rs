@@ -4,6 +4,7 @@
 //! logged in an earlier epoch have no effect. The epoch consists of a count and a hash of the listed servers, so
 //! servers that were given different files never mistake each other for peers.
 
+use curia_collections::ColdSort;
 use curia_wal::Recovered;
 use wire::{Hello, Index, Member, PeerSet, ServerId, ShardId, Uuid, limits};
 use xxhash_rust::xxh64::xxh64;
@@ -32,7 +33,7 @@ pub fn recovered(
         }
         members.push(member);
     }
-    members.sort_by_key(|member| member.raft_id);
+    members.cold_sort_by_key(|member| member.raft_id);
     let voters = members.iter().filter(|member| member.voter).count();
     if !(1..=limits::VOTERS_MAX).contains(&voters) {
         let max = limits::VOTERS_MAX;
@@ -141,7 +142,7 @@ pub(crate) fn explain_epochs_of(
 /// Why two servers of different epochs refuse each other, and the remedy. Both log the same text. Either may hold
 /// the only copy of some writes, so the remedy never deletes anything.
 fn explain_epochs(mut sides: [Side<'_>; 2]) -> String {
-    sides.sort_by_key(|side| side.peers.epoch);
+    sides.cold_sort_by_key(|side| side.peers.epoch);
     let [old, new] = &sides;
     let (name, recovered) = (old.name, new.name);
     let list: Vec<&str> = new.peers.members.iter().map(|it| &*it.name).collect();

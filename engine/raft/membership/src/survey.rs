@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use curia_collections::ColdSort;
 use serde::{Deserialize, Serialize};
 
 /// What a report is about.
@@ -73,7 +74,7 @@ impl ClientLoad {
         let mut parts = Vec::from_iter(
             parts.filter(|it| it.requests + it.watchers + it.sent_bytes + it.received_bytes > 0),
         );
-        parts.sort_by(|a, b| {
+        parts.cold_sort_by(|a, b| {
             (&a.accessor_id, &a.address, b.requests).cmp(&(&b.accessor_id, &b.address, a.requests))
         });
         parts.dedup_by(|part, sum| {
@@ -89,7 +90,7 @@ impl ClientLoad {
             }
             is_same
         });
-        parts.sort_by(|a, b| b.work_ms.total_cmp(&a.work_ms));
+        parts.cold_sort_by(|a, b| b.work_ms.total_cmp(&a.work_ms));
         parts.truncate(TOP_CLIENTS_MAX);
         parts
     }

@@ -7,12 +7,9 @@
 //! the servers of this datacenter and by an operator. No other cluster can take its name meanwhile, nor can a recovery of
 //! its own, which may be a mistake at one server.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
+use curia_collections::{ColdSort, Collect};
 use serde::{Deserialize, Serialize};
 use wire::{limits::MEMBERS_MAX, texts};
 
@@ -199,7 +196,7 @@ impl WanPool {
         });
         Self {
             own,
-            members: members.collect(),
+            members: members.collect_map(),
             hints: BTreeMap::new(),
         }
     }
@@ -231,12 +228,12 @@ impl WanPool {
     /// This datacenter, then the others by their median round trip, then the unreachable ones.
     pub fn datacenters(&self) -> Vec<String> {
         let present = self.members().filter(|it| it.status <= WanStatus::Failed);
-        let mut others: BTreeSet<_> = present.map(|it| &it.server.name.datacenter).collect();
+        let mut others = present.map(|it| &it.server.name.datacenter).collect_set();
         others.remove(&self.own.datacenter);
         let mut names: Vec<String> = others.into_iter().cloned().collect();
-        names.sort_by_cached_key(|name| {
+        names.cold_sort_by_cached_key(|name| {
             let mut trips: Vec<_> = self.alive(name).map(|it| it.round_trip).collect();
-            trips.sort();
+            trips.cold_sort();
             trips.get(trips.len() / 2).copied().unwrap_or(Duration::MAX)
         });
         names.insert(0, self.own.datacenter.clone());
@@ -279,7 +276,7 @@ impl WanPool {
     /// server's peer set, which is probed only while another datacenter is known.
     pub fn targets(&mut self, peers: &[(String, SocketAddr)]) -> BTreeMap<SocketAddr, String> {
         let hints = std::mem::take(&mut self.hints).into_iter();
-        let mut targets: BTreeMap<_, _> = hints.map(|(at, name)| (at, name.datacenter)).collect();
+        let mut targets = hints.map(|(at, name)| (at, name.datacenter)).collect_map();
         let mut is_federated = false;
         for (name, member) in &mut self.members {
             if name.datacenter == self.own.datacenter {
@@ -373,7 +370,7 @@ impl WanPool {
         let is_full = |pool: &Self| {
             let names = pool.members.keys().map(|it| &it.datacenter);
             let all = names.clone().chain([datacenter, &pool.own.datacenter]);
-            all.collect::<BTreeSet<_>>().len() > DATACENTERS_MAX
+            all.collect_set().len() > DATACENTERS_MAX
                 || names.filter(|it| *it == datacenter).count() >= MEMBERS_MAX
         };
         if is_full(self) {

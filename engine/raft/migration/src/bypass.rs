@@ -4,7 +4,9 @@
 //! every acknowledged write. A lock holder at a killed server notices at once. One at the leader does not: its
 //! blocking query stays parked. A program is taken to use the agent of its session's node.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
+
+use curia_collections::Collect;
 
 use crate::{
     inventory::{Nodes, Session},
@@ -48,7 +50,7 @@ pub fn sessions<'s>(all: impl Iterator<Item = &'s Session>, standbys: &Nodes) ->
 }
 
 fn nodes(sessions: &[&Session]) -> String {
-    named(BTreeSet::from_iter(sessions.iter().map(|it| &it.node)))
+    named(sessions.iter().map(|it| &it.node).collect_set())
 }
 
 /// Why a switch could lose writes or give a lock two holders. `sessions` are those that bypass the hold.

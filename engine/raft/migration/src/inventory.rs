@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use curia_collections::Collect;
 use curia_syntax::durations::parse_duration;
 use serde_json::Value;
 
@@ -244,12 +245,12 @@ impl Inventory {
             _ => true,
         };
         let none = BTreeMap::new();
-        let kinds = BTreeSet::from_iter(self.rows.keys().chain(later.rows.keys()));
+        let kinds = self.rows.keys().chain(later.rows.keys()).collect_set();
         let of_kind = |kind: &String| {
             let both = [self, later].map(|it| it.rows.get(kind).unwrap_or(&none));
             let names = both.iter().flat_map(|rows| rows.keys());
             let lost = names.filter(|name| is_lost(kind, name, both.map(|it| it.get(*name))));
-            let lost = BTreeSet::from_iter(lost);
+            let lost = lost.collect_set();
             (!lost.is_empty()).then(|| {
                 format!(
                     "these {kind} have changed in Consul after the copy; repeat the changes in curia: {}",

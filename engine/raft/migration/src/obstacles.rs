@@ -1,10 +1,8 @@
 //! What stands in the way of a switch. Each obstacle is a sentence with its remedy.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::time::Duration;
 
+use curia_collections::Collect;
 use serde::Deserialize;
 
 use crate::{Attempt, Report};
@@ -75,7 +73,10 @@ pub fn of_settings(consul: &Settings, curia: &Settings) -> Vec<String> {
 /// Why the standbys are not ready for the attempt `number`, or do not cover Consul's clients.
 pub fn of_standbys(number: u64, status: &Status, clients: &[Client]) -> Vec<String> {
     let mut found = Vec::new();
-    let live = BTreeSet::from_iter(clients.iter().map(|it| it.node.to_lowercase()));
+    let live = clients
+        .iter()
+        .map(|it| it.node.to_lowercase())
+        .collect_set();
     if status.standbys.is_empty() {
         found.push(
             "no standby is listed; without client agents, move by the manual procedure".into(),
@@ -102,7 +103,7 @@ pub fn of_standbys(number: u64, status: &Status, clients: &[Client]) -> Vec<Stri
         }
     }
     let by_name = (status.standbys.iter()).map(|it| (it.node.to_lowercase(), it));
-    let by_name = BTreeMap::from_iter(by_name);
+    let by_name = by_name.collect_map();
     for Client {
         node,
         node_id,

@@ -17,6 +17,7 @@ use std::{
     fmt::Write,
 };
 
+use curia_collections::Collect;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{Report, inventory::Inventory, names::named};
@@ -63,7 +64,10 @@ impl ItemHash {
 
 /// The part of the list of `items` that answers the rehearsal with the number `attempt`.
 pub fn list(items: impl IntoIterator<Item = Item>, attempt: u64) -> String {
-    let hashes = BTreeSet::from_iter(items.into_iter().map(|item| ItemHash::of(&item)));
+    let hashes = items
+        .into_iter()
+        .map(|item| ItemHash::of(&item))
+        .collect_set();
     let fits = |parts: u64| {
         let mut sizes = vec![0; parts as usize];
         for hash in &hashes {

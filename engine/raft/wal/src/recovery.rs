@@ -14,6 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use curia_collections::Collect;
 use curia_fault::mutant;
 use curia_io::{BLOCK_BYTES, Disk, SegmentNo, prepare_segment};
 use wire::{Index, Lsn, ShardId, Term};
@@ -395,7 +396,11 @@ impl Found {
         let down = (1..self.oldest.0).rev().map_while(|no| file(SegmentNo(no)));
         let mut free: Vec<File> = down.collect();
         free.reverse();
-        let kept: BTreeSet<SegmentNo> = free.iter().chain(&prepared).map(|file| file.no).collect();
+        let kept = free
+            .iter()
+            .chain(&prepared)
+            .map(|file| file.no)
+            .collect_set();
         let stray = files
             .keys()
             .filter(|no| !kept.contains(no) && !(self.oldest..=active).contains(no));

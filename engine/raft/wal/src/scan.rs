@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use curia_collections::Collect;
 use curia_fault::mutant;
 use curia_io::{
     AlignedBuf, BLOCK_BYTES, Disk, SectorKey, SegmentNo, insist, is_unreadable, sector,
@@ -48,7 +49,7 @@ impl<'a> Scan<'a> {
         let segments = files
             .into_iter()
             .filter_map(|(name, length)| Some((SegmentNo::parse(&name)?, length)));
-        let files: BTreeMap<_, _> = segments.collect();
+        let files = segments.collect_map();
         for segment in files.keys() {
             let name = segment.file_name();
             disk.drop_cached(&name)

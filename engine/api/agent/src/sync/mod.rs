@@ -17,6 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_collections::Collect;
 use curia_fsm::{
     catalog::{DeregisterRequest, RegisterRequest},
     records::{RecordOp, packed},
@@ -120,7 +121,7 @@ pub fn portions(local: &Local, items: BTreeSet<Item>, size: usize) -> Vec<BTreeS
         for some in items.chunks(together) {
             match portions.last_mut() {
                 Some(last) if last.len() + some.len() <= size => last.extend(some.iter().cloned()),
-                _ => portions.push(some.iter().cloned().collect()),
+                _ => portions.push(some.iter().cloned().collect_set()),
             }
         }
     }
@@ -205,8 +206,8 @@ impl Seen {
         let checks = rows.checks.into_iter();
         Self {
             node: rows.node,
-            services: services.map(|row| (row.id.clone(), row)).collect(),
-            checks: checks.map(|row| (row.check_id.clone(), row)).collect(),
+            services: services.map(|row| (row.id.clone(), row)).collect_map(),
+            checks: checks.map(|row| (row.check_id.clone(), row)).collect_map(),
         }
     }
 
@@ -219,7 +220,7 @@ impl Seen {
         services
             .map(|id| Item::Service(id.clone()))
             .chain(checks.map(|id| Item::Check(id.clone())))
-            .collect()
+            .collect_set()
     }
 
     /// The catalog update for the node itself. Unless `is_version_due`, a different version alone is no reason for one.
@@ -360,7 +361,7 @@ impl Seen {
                     };
                     (name.clone(), address)
                 })
-                .collect(),
+                .collect_map(),
             meta: definition.meta.clone(),
             port: definition.port.into(),
             socket_path: definition.socket_path.clone(),

@@ -8,6 +8,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use curia_collections::ColdSort;
 use curia_gateway::{ClusterView, Gateway, ServerRequests, dynamic::DynGateway};
 use curia_membership::{operator::Operation, survey::Topic};
 use curia_runtime::timer;
@@ -49,7 +50,7 @@ pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
             if let (1, Some(leader)) = (shards, leader) {
                 reports
                     .answered
-                    .sort_by_key(|(name, _)| *name != leader.name);
+                    .cold_sort_by_key(|(name, _)| *name != leader.name);
             }
             Some(combined(reports.answered, after_s))
         }

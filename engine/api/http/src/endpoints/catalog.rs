@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use curia_collections::Collect;
 use curia_definitions::{fields::FieldError, registration::COPIED_BYTES_MAX, service_fields};
 use curia_fsm::{
     catalog,
@@ -498,7 +499,7 @@ impl ServiceBody {
                 .taggedaddresses
                 .into_iter()
                 .map(|(tag, given)| (tag, address(given)))
-                .collect(),
+                .collect_map(),
             meta: stored_meta("Service", self.meta, self.locality)?,
             port: service_fields::single_port(self.port, named).into(),
             socket_path: self.socketpath,

@@ -8,6 +8,7 @@ use ahash::AHashMap;
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
 use curia_budget::{Budget, Charge, Kind};
+use curia_collections::ColdSort;
 use curia_gateway::{
     ClusterView, Gateway, ServerRequests,
     auth::{ask, unix_time_ns},
@@ -51,7 +52,7 @@ pub(super) async fn survey<T: DeserializeOwned>(
     let json = gateway.server()?.operate(Operation::Survey(topic)).await?;
     let mut all: Survey<T> = serde_json::from_slice(&json)
         .map_err(|error| HttpError::internal(format!("internal error: {error}")))?;
-    all.sort_by(|a, b| a.0.cmp(&b.0));
+    all.cold_sort_by(|a, b| a.0.cmp(&b.0));
     let (mut answered, mut unreachable) = (Vec::new(), Vec::new());
     for (name, report) in all {
         match report {

@@ -5,6 +5,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
+use curia_collections::Collect;
 use curia_state::{locality, locality::Locality};
 use curia_syntax::{
     durations::print_duration,
@@ -128,7 +129,7 @@ impl<'a> ServiceRow<'a> {
             port: service.port,
             address: &service.address,
             socket_path: &service.socket_path,
-            tagged_addresses: Addresses(service.tagged_addresses.iter().map(address).collect()),
+            tagged_addresses: Addresses(service.tagged_addresses.iter().map(address).collect_map()),
             weights: WeightsRow {
                 passing: service.weights.passing,
                 warning: service.weights.warning,

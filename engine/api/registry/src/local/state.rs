@@ -9,6 +9,7 @@ use std::{
     net::IpAddr,
 };
 
+use curia_collections::Collect;
 use curia_config::options::OutputOptions;
 use curia_definitions::registration::Thresholds;
 use curia_syntax::go_compat::quote;
@@ -203,7 +204,7 @@ impl Local {
         self.room_for(&service.id, checks.iter().map(|check| &*check.id))?;
         let id = service.id.clone();
         if replace {
-            let named: BTreeSet<&str> = checks.iter().map(|check| &*check.id).collect();
+            let named = checks.iter().map(|check| &*check.id).collect_set();
             let gone: Vec<String> = self
                 .checks_of(&id)
                 .filter(|check| !named.contains(&*check.definition.id))
@@ -243,7 +244,9 @@ impl Local {
     }
 
     fn room_for_checks<'a>(&self, checks: impl Iterator<Item = &'a str>) -> Done {
-        let new: BTreeSet<&str> = checks.filter(|id| !self.checks.contains_key(*id)).collect();
+        let new = checks
+            .filter(|id| !self.checks.contains_key(*id))
+            .collect_set();
         if !new.is_empty() && self.checks.len() + new.len() > CHECKS_MAX {
             return Err(AgentError::Full(format!("{CHECKS_MAX} checks")));
         }
@@ -594,7 +597,7 @@ impl Local {
         services: Vec<ServiceDefinition>,
         checks: Vec<CheckDefinition>,
     ) -> Vec<AgentError> {
-        let named: BTreeSet<&str> = services.iter().map(|service| &*service.id).collect();
+        let named = services.iter().map(|service| &*service.id).collect_set();
         let of_files = |origin: Origin| origin == Origin::Configuration;
         let gone: Vec<String> = self
             .services
@@ -605,12 +608,12 @@ impl Local {
         for id in gone {
             self.deregister_service(&id).expect("it was just listed");
         }
-        let named: BTreeSet<&str> = services
+        let named = services
             .iter()
             .flat_map(|service| &service.checks)
             .chain(&checks)
             .map(|check| &*check.id)
-            .collect();
+            .collect_set();
         let gone: Vec<String> = self
             .checks
             .iter()

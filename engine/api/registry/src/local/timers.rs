@@ -1,7 +1,8 @@
 //! Expires TTL checks and finds the services that have been critical for too long.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use curia_collections::Collect;
 use wire::texts;
 
 use super::{Check, CheckKind, Local, Status};
@@ -58,7 +59,7 @@ impl Local {
 
     /// For each service that has one, a check that has been critical for longer than it allows.
     pub fn overdue(&self, now_ms: u64) -> Vec<Check> {
-        let overdue: BTreeMap<&String, &Check> = self
+        let overdue = self
             .checks
             .values()
             .filter(|check| {
@@ -71,7 +72,7 @@ impl Local {
                     && now_ms.saturating_sub(since_ms) > after_ms
             })
             .map(|check| (&check.definition.service_id, check))
-            .collect();
+            .collect_map();
         overdue.into_values().cloned().collect()
     }
 }

@@ -7,6 +7,7 @@ use std::{
     path::PathBuf,
 };
 
+use curia_collections::ColdSort;
 use curia_syntax::go_compat::parse_bool;
 use curia_tls::files_imply_https;
 use http::{Uri, uri::Authority};
@@ -44,7 +45,7 @@ impl Address {
         if !flag.is_empty() || entries.is_empty() || !one.is_empty() && !entries.contains(&one) {
             return Ok(vec![Self::parse(one, &ssl, has_tls_files)?]);
         }
-        entries.sort_by_key(|entry| *entry != one);
+        entries.cold_sort_by_key(|entry| *entry != one);
         let parse = |entry| Self::parse_of(LIST, entry, &ssl, has_tls_files);
         entries.into_iter().map(parse).collect()
     }

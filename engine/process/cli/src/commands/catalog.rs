@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgAction, Args, Subcommand};
+use curia_collections::ColdSort;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -231,7 +232,7 @@ fn services(flags: &CatalogServices) -> Result<(), CliError> {
         .map(|(name, mut tags)| match flags.tags {
             false => name,
             true => {
-                tags.sort();
+                tags.cold_sort();
                 let line = format!("{name:width$}{}", tags.join(","));
                 line.trim_end().to_owned()
             }
@@ -253,7 +254,7 @@ fn of_node(
     for instance in found.unwrap_or_default().services.into_values() {
         let tags = services.entry(instance.service).or_default();
         tags.extend(instance.tags);
-        tags.sort();
+        tags.cold_sort();
         tags.dedup();
     }
     Ok(services)

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, process::ExitCode};
 
 use clap::Args;
+use curia_collections::ColdSort;
 use curia_syntax::go_regex::{LOCAL_BYTES_MAX, Regex};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -161,7 +162,7 @@ pub(crate) fn members(flags: &MembersFlags) -> Result<ExitCode, CliError> {
         );
     }
     members.retain(|member| status.is_match(member.status()));
-    members.sort_by(|a, b| a.name.cmp(&b.name));
+    members.cold_sort_by(|a, b| a.name.cmp(&b.name));
     if flags.format.json()? {
         say_json(&members)?;
     } else if !members.is_empty() {

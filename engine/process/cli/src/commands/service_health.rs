@@ -1,8 +1,7 @@
 //! `curia services health`: shows a service's instances, and the output of the checks that fail.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
+use curia_collections::Collect;
 use curia_registry::local::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use curia_runtime::monitor::line::escape_controls;
 use serde::{Deserialize, de::DeserializeOwned};
@@ -148,7 +147,9 @@ fn report(instances: &[Instance]) -> String {
 /// Each check that does not pass, with its output. A node's check is shown once for all its instances.
 fn failures<'a>(checks: impl Iterator<Item = &'a Check>) -> String {
     let failing = checks.filter(|check| check.status != "passing");
-    let unique = BTreeMap::from_iter(failing.map(|check| ((&check.node, &check.id), check)));
+    let unique = failing
+        .map(|check| ((&check.node, &check.id), check))
+        .collect_map();
     unique.into_values().map(Check::explained).collect()
 }
 

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use curia_collections::Collect;
 use curia_config::{
     AgentConfig, BootstrapMode, DATACENTER_DEFAULT, DataDir, EXECUTORS_MAX, HttpAddress,
     LogOptions, SERVER_PORT,
@@ -526,10 +527,10 @@ fn node_name(layer: &Layer, warnings: &mut Warnings) -> Result<String, ConfigErr
 
 /// `node_meta`, `advertise_reconnect_timeout` and `locality`, in the form that the catalog stores.
 fn node_meta(layer: &Layer, out: &mut Findings) -> BTreeMap<String, String> {
-    let mut meta: BTreeMap<String, String> = layer
+    let mut meta = layer
         .map("node_meta")
         .map(|(key, value)| (key.clone(), value.value.clone()))
-        .collect();
+        .collect_map();
     if let Err(why) = check_meta(meta.iter()) {
         // The last one that was given stands for all of them.
         let origin = layer

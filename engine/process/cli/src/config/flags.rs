@@ -7,6 +7,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
+use curia_collections::ColdSort;
 
 use super::{Named, keys_read};
 
@@ -67,7 +68,7 @@ impl FromArgMatches for Sources {
                 named.push((place, Named { flag, path }));
             }
         }
-        named.sort_by_key(|(place, _)| *place);
+        named.cold_sort_by_key(|(place, _)| *place);
         Ok(Self {
             named: named.into_iter().map(|(_, named)| named).collect(),
             config_format: matches.get_one::<String>("config-format").cloned(),

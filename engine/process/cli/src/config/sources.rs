@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use curia_collections::ColdSort;
 use curia_config::watched::has_config_extension;
 use curia_syntax::{hcl, hcl::Node, hints::json_error};
 
@@ -141,7 +142,7 @@ fn files_of(
             paths.push(path);
         }
     }
-    paths.sort();
+    paths.cold_sort();
     let read = |path: &PathBuf| format.is_some() || has_config_extension(path);
     Ok(paths.into_iter().partition(read))
 }

@@ -16,6 +16,7 @@
 
 use std::{cmp::Ordering, net::IpAddr};
 
+use curia_collections::ColdSort;
 use curia_config::http_rules::Network;
 use curia_syntax::go_regex::{LOCAL_BYTES_MAX, Regex};
 
@@ -56,7 +57,7 @@ pub(super) fn rendered(template: &str, mut found: Vec<Address>) -> Option<String
             }
             sort(&mut found, "size")?;
             // go-sockaddr drops what is not forwardable; here it comes last, so that `lo` can be named.
-            found.sort_by_key(|one| (one.ip.is_ipv6(), !is_forwardable(one)));
+            found.cold_sort_by_key(|one| (one.ip.is_ipv6(), !is_forwardable(one)));
         }
         _ => return None,
     }
@@ -245,8 +246,8 @@ fn sort(found: &mut [Address], order: &str) -> Option<()> {
             _ => return None,
         };
         match key.starts_with('-') {
-            true => found.sort_by(|a, b| ascending(b, a)),
-            false => found.sort_by(ascending),
+            true => found.cold_sort_by(|a, b| ascending(b, a)),
+            false => found.cold_sort_by(ascending),
         }
     }
     Some(())

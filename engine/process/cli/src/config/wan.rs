@@ -1,5 +1,6 @@
 //! Validates the keys for federation with other datacenters.
 
+use curia_collections::ColdSort;
 use curia_config::wan::WanOptions;
 
 use super::{
@@ -34,7 +35,7 @@ pub(super) fn wan(layer: &Layer, server_port: u16, out: &mut Findings) -> WanOpt
             Err(error) => out.errors.push(error),
         }
     }
-    wan.retry_join.sort();
+    wan.retry_join.cold_sort();
     wan.retry_join.dedup();
     if let Some(Sourced {
         value: false,

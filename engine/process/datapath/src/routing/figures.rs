@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_collections::Collect;
 use curia_config::BootstrapMode;
 use curia_gateway::ClusterView;
 use curia_membership::{
@@ -163,7 +164,7 @@ impl Router {
         let departed = self.peer_set().departed.into_iter();
         let former = departed.filter(|it| it.member.voter && !it.pruned);
         // One former voter may be a single server that this one has replaced.
-        BTreeSet::from_iter(former.map(|it| it.member.name)).len() > 1
+        former.map(|it| it.member.name).collect_set().len() > 1
             || matches!(self.info().bootstrap, BootstrapMode::Expect(_))
     }
 

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use curia_collections::ColdSort;
 use curia_config::watched::files_at;
 use curia_runtime::{timer::sleep, worker_thread::WorkerThread};
 
@@ -30,7 +31,7 @@ fn versions(paths: &[PathBuf]) -> Versions {
     };
     let files = paths.iter().flat_map(|path| files_at(path));
     let mut versions: Versions = files.map(|file| (file.clone(), version(&file))).collect();
-    versions.sort();
+    versions.cold_sort();
     versions
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, error::Error, fs, path::Path, time::Duration};
 
 use curia_acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET};
+use curia_collections::Collect;
 use curia_config::{
     AgentConfig, HttpAddress,
     acl::{AclOptions, AclTokens, Secret},
@@ -118,7 +119,7 @@ pub(super) fn items(config: &AgentConfig, imported: &Imported) -> BTreeSet<Item>
     let services = services.chain(&imported.services).cloned();
     let checks = checks.chain(&imported.checks).cloned();
     let services = services.map(Item::Service);
-    services.chain(checks.map(Item::Check)).collect()
+    services.chain(checks.map(Item::Check)).collect_set()
 }
 
 /// Consul's client, and the agent that is to replace it.

@@ -1,8 +1,9 @@
 //! Contacts servers outside the peer connections: to join a cluster, and to find members that have moved.
 
-use std::{cell::Cell, collections::BTreeSet, net::SocketAddr, rc::Rc, time::Duration};
+use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
 
 use bytes::BytesMut;
+use curia_collections::Collect;
 use curia_config::{AgentConfig, BootstrapMode, GOSSIP_PORT, SERVER_PORT};
 use curia_datapath::{
     driver::status::StatusCache,
@@ -164,7 +165,7 @@ async fn ask_before_election(
     let members = greeter.directory.with(|directory| directory.peers());
     let members = members.values().filter_map(|address| address.parse().ok());
     let addresses = seeds.iter().filter_map(|seed| seed.addresses()).flatten();
-    let mut addresses: BTreeSet<SocketAddr> = addresses.chain(members).collect();
+    let mut addresses = addresses.chain(members).collect_set();
     addresses.remove(&config.server_advertise);
     // In the order of the answers, so that a silent address hides no other.
     let (answer, mut answers) = futures_channel::mpsc::unbounded();

@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_collections::ColdSort;
 use curia_config::join_program::{JoinProgram, address_of, words_in};
 use curia_runtime::inherited;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -61,7 +62,7 @@ fn hidden(why: &str, args: &[String]) -> String {
     let values = words.map(|word| word.split_once('=').map_or(word, |(_, value)| value));
     let mut secrets: Vec<_> = values.map(|it| it.trim_matches('"')).collect();
     secrets.retain(|secret| secret.len() > 3);
-    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    secrets.cold_sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     let hide = |text: String, secret: &&str| text.replace(secret, "<hidden>");
     let text = secrets.iter().fold(why.to_owned(), hide);
     let mut chars: Vec<char> = text.chars().collect();

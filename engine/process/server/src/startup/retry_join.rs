@@ -8,7 +8,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
     io,
     io::ErrorKind,
     net::SocketAddr,
@@ -16,6 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use curia_collections::Collect;
 use curia_config::{AgentConfig, join_program::JoinProgram};
 use curia_runtime::{
     log_throttle::LogThrottle, resolve::resolve, timer, worker_thread::WorkerThread,
@@ -111,7 +111,7 @@ impl Seed {
             .await?
             .map_err(io::Error::other)?;
         let before = self.printed.take().into_iter();
-        let before: BTreeMap<_, _> = before.map(|it| (it.name.clone(), it)).collect();
+        let before = before.map(|it| (it.name.clone(), it)).collect_map();
         let mut printed: Vec<Rc<Self>> = Vec::new();
         for name in &names {
             let seed = before.get(name).cloned().unwrap_or_else(|| {

@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use curia_collections::ColdSort;
 use curia_config::AgentConfig;
 use curia_datapath::{
     routing::upstream::Upstream,
@@ -133,7 +134,7 @@ impl Round {
         if self.failures.is_empty() {
             return Err("no address to join; use -retry-join or `curia join`".to_owned());
         }
-        self.failures.sort();
+        self.failures.cold_sort();
         Err(self.failures.join("; "))
     }
 }
@@ -254,7 +255,7 @@ impl ServerSearch {
         let leaderless_for = self.leaderless_for(searched_for);
         let known = self.known.borrow().clone();
         let mut candidates = self.candidates(&known).await;
-        candidates.sort_by_key(|address| Some(*address) == last);
+        candidates.cold_sort_by_key(|address| Some(*address) == last);
         let is_own = |it: &Dialled| known.recognises(&it.answer, &candidates);
         let dialled = match self
             .fittest(&candidates, delay, known.is_empty(), is_own)
@@ -284,7 +285,7 @@ impl ServerSearch {
         if !members.contains(&dialled.answer.address) {
             members.push(dialled.answer.address);
         }
-        members.sort_by_key(|address| Some(*address) == last);
+        members.cold_sort_by_key(|address| Some(*address) == last);
         let is_peer = |it: &Dialled| it.answer.incarnation == dialled.answer.incarnation;
         Ok(match self.fittest(&members, delay, false, is_peer).await {
             Ok(peer) => Dialled {
@@ -515,6 +516,6 @@ async fn affirms(link: &Link, route: &'static str, question: &str) -> bool {
 
 fn shuffled(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let mut addresses = addresses.to_vec();
-    addresses.sort_by_cached_key(|_| random_u64());
+    addresses.cold_sort_by_cached_key(|_| random_u64());
     addresses
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use curia_collections::Collect;
 
 use super::{ClusterNews, News, TokenChanges};
 
@@ -118,7 +119,7 @@ impl ClusterUpdates {
             let is_known = have_acls_changed && cursor.version >= self.complete_after;
             let changes = is_known.then(|| TokenChanges {
                 since: cursor.acl_index,
-                tags: later.map(|(_, tag)| *tag).collect(),
+                tags: later.map(|(_, tag)| *tag).collect_set(),
             });
             let news = ClusterNews {
                 token_changes: changes.clone(),

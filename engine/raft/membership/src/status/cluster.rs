@@ -1,5 +1,6 @@
 //! Combines the observations of all members, and applies the rules to them.
 
+use curia_collections::ColdSort;
 use curia_fault::planted;
 
 use super::{
@@ -146,7 +147,7 @@ impl<'a> Cluster<'a> {
     fn median_clock(&self) -> Option<(&'a str, u64)> {
         let clock = |it: &'a Observation| Some((&*it.name, it.figures()?.time_ms));
         let mut clocks = Vec::from_iter(self.members.iter().filter_map(clock));
-        clocks.sort_by_key(|(_, time_ms)| *time_ms);
+        clocks.cold_sort_by_key(|(_, time_ms)| *time_ms);
         Some(clocks[clocks.len().checked_sub(1)? / 2])
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use curia_collections::ColdSort;
+
 use super::{
     Figures, Observation, Problem, Verdict::Warning, cluster::Cluster, document::counted, ms_text,
     server_rules,
@@ -91,7 +93,7 @@ impl Cluster<'_> {
         let responding = self.members.iter().filter(|it| it.responds());
         let mut limits: Vec<_> =
             Option::from_iter(responding.map(|member| Some(member.figures()?.links_max)))?;
-        limits.sort_unstable();
+        limits.cold_sort();
         limits.truncate(self.members.len().max(2) - 1);
         let (live, room) = (
             leader.fleet?.live,

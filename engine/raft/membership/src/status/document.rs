@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 
+use curia_collections::ColdSort;
 use serde::{Deserialize, Serialize};
 
 /// The kinds of the problems that clients notice. They precede the others of their severity.
@@ -143,7 +144,7 @@ impl Status {
     pub(super) fn add(&mut self, problems: Vec<Problem>) {
         self.problems.extend(problems);
         self.problems
-            .sort_by_key(|it| Reverse((it.severity, SYMPTOMS.contains(&&*it.kind))));
+            .cold_sort_by_key(|it| Reverse((it.severity, SYMPTOMS.contains(&&*it.kind))));
         self.verdict = self
             .problems
             .first()

@@ -2,6 +2,7 @@
 //!
 //! A hold is no problem, unless a server lacks it or the level is too low to serve.
 
+use curia_collections::ColdSort;
 use curia_fsm::{FEATURE_LEVEL, Feature, level::SERVING_MIN};
 
 use super::{
@@ -38,7 +39,7 @@ impl Cluster<'_> {
             .iter()
             .filter(|it| holds(it, level) == Some(true));
         let mut servers = Vec::from_iter(holders.map(|it| it.name.clone()));
-        servers.sort();
+        servers.cold_sort();
         let waiting = Feature::ALL.iter().filter(|it| !it.is_on(level));
         (!servers.is_empty()).then(|| Hold {
             feature_level: level,

@@ -1,5 +1,7 @@
 //! The rules for the paths between servers: those that are refused, are cut, lose packets or are slow.
 
+use curia_collections::ColdSort;
+
 use super::{Observation, Probes, Problem, Verdict::Warning, cluster::Cluster, ms_text};
 
 /// The round trip from which a network is slow.
@@ -14,7 +16,7 @@ pub(super) const LATE_PROBES_MIN: usize = 4;
 /// The round trip in which a server reaches a quorum of `voters`, from the known ones to the other voters. One distant
 /// server thus raises only its own figure.
 pub fn quorum_round_trip_ms(mut known_ms: Vec<f64>, voters: usize) -> Option<f64> {
-    known_ms.sort_by(f64::total_cmp);
+    known_ms.cold_sort_by(f64::total_cmp);
     known_ms.truncate((voters / 2).max(1));
     known_ms.pop()
 }

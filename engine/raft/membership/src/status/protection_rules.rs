@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use curia_collections::ColdSort;
+
 use super::{
     CALLERS_NAMED_MAX, Figures, Insecure, PortStep, Problem, Status, Verdict::Warning,
     cluster::Cluster,
@@ -14,7 +16,7 @@ impl Status {
             match self.insecure.iter_mut().find(|row| row.setting == *setting) {
                 Some(row) => {
                     row.agents.push(agent.to_owned());
-                    row.agents.sort();
+                    row.agents.cold_sort();
                 }
                 None => self.insecure.push(Insecure {
                     setting: setting.clone(),

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 
+use curia_collections::ColdSort;
 use serde_json::{Map, Value};
 
 const WILDCARD: &str = "*";
@@ -32,7 +33,7 @@ pub fn complete_intentions(kind: &str, entry: &mut Map<String, Value>) {
             .flatten()
             .for_each(capitalize_methods);
     }
-    sources.sort_by_key(|source| Reverse(source["Precedence"].as_u64()));
+    sources.cold_sort_by_key(|source| Reverse(source["Precedence"].as_u64()));
 }
 
 fn text<'f>(fields: &'f Map<String, Value>, name: &str) -> &'f str {

@@ -14,6 +14,7 @@ mod internal;
 mod kinds;
 pub mod samples;
 
+use curia_collections::Collect;
 use curia_state::records::{ConfigEntry, JsonText};
 use curia_syntax::{
     durations::{parse_duration, print_duration},
@@ -231,7 +232,7 @@ impl Slips {
                     let member = self.value(*each, member, &path);
                     (name, member)
                 });
-                Value::Object(members.collect())
+                Value::Object(members.collect_by_extend())
             }
             (Holds::List(each), given) => {
                 let items = match given {

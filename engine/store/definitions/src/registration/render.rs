@@ -2,6 +2,7 @@
 //!
 //! The stored forms are part of the data directory's format (`engine/api/registry/src/local/files.rs`).
 
+use curia_collections::Collect;
 use curia_state::locality;
 use serde_json::{Map, Value, json};
 
@@ -35,7 +36,7 @@ pub fn stored_service(service: &ServiceDefinition) -> Value {
         .tagged_addresses
         .iter()
         .map(|(name, (address, port))| (name.clone(), json!({"Address": address, "Port": port})))
-        .collect();
+        .collect_by_extend();
     let mut document = json!({
         "Kind": service.kind,
         "ID": service.id,

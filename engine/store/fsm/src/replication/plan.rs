@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use curia_collections::Collect;
 use curia_fault::mutant;
 
 use super::{Id, Object, Replication, Source};
@@ -20,7 +21,10 @@ pub struct Loss<'a> {
 }
 
 fn by_id(objects: &[Object]) -> BTreeMap<Id, &Object> {
-    objects.iter().map(|object| (object.id(), object)).collect()
+    objects
+        .iter()
+        .map(|object| (object.id(), object))
+        .collect_map()
 }
 
 /// The objects in `local` that replication from `primary` would delete or replace. Unchanged built-in objects

@@ -7,9 +7,8 @@
 //!   [ [node, address, tagged addresses, meta], [address, tagged addresses, port, weights, tags], [[status], …] ]
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
+use curia_collections::Collect;
 use curia_fsm::records::packed;
 use curia_state::{
     RecordRow, locality,
@@ -80,7 +79,7 @@ pub(super) fn append(
             &node.node,
             &node.address,
             &node.tagged_addresses,
-            BTreeMap::from_iter(meta),
+            meta.collect_map(),
         ),
         (
             &service.address,
@@ -89,7 +88,7 @@ pub(super) fn append(
             [service.weights.passing, service.weights.warning],
             &service.tags,
         ),
-        BTreeSet::from_iter(failing.iter().map(|it| [&*it.status])),
+        failing.iter().map(|it| [&*it.status]).collect_set(),
     );
     serde_json::to_writer(out, &row).expect("plain data into memory");
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use ahash::AHashMap;
+use curia_collections::ColdSort;
 use curia_membership::status::{Client, ClientRate};
 
 use super::Entry;
@@ -54,7 +55,7 @@ impl Entry {
 /// Sums the parts of each client, and keeps the heavy ones, with the most work first.
 fn heavy(mut parts: Vec<ClientRate>) -> Vec<ClientRate> {
     // The first part gives the route.
-    parts.sort_by(|a, b| b.requests.total_cmp(&a.requests));
+    parts.cold_sort_by(|a, b| b.requests.total_cmp(&a.requests));
     let mut sums = AHashMap::new();
     for part in parts {
         let key = (part.client.accessor_id.clone(), part.client.address.clone());
@@ -67,7 +68,7 @@ fn heavy(mut parts: Vec<ClientRate>) -> Vec<ClientRate> {
         sum.bytes += part.bytes;
     }
     let mut heavy = Vec::from_iter(sums.into_values().filter(ClientRate::is_heavy));
-    heavy.sort_by(|a, b| b.work_ms.total_cmp(&a.work_ms));
+    heavy.cold_sort_by(|a, b| b.work_ms.total_cmp(&a.work_ms));
     heavy.truncate(HEAVY_CLIENTS_MAX);
     heavy
 }

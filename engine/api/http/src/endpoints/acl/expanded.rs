@@ -7,6 +7,7 @@
 use std::collections::HashSet;
 
 use curia_acl::Template;
+use curia_collections::ColdSort;
 use curia_config::acl::DownPolicy;
 use curia_query::AclQuery;
 use curia_syntax::go_compat::quote;
@@ -51,7 +52,7 @@ pub(super) async fn token(
             roles.push(Value::Object(role));
         }
     }
-    policies.sort();
+    policies.cold_sort();
     policies.dedup();
     let mut expanded = Vec::new();
     for id in policies {

@@ -5,6 +5,7 @@
 //! the state is reported here, before the command is proposed.
 
 use curia_acl::{RESERVED_ID_PREFIX, Rules, Template, builtin_policy, valid_identity_name};
+use curia_collections::Collect;
 use curia_state::records::{
     AclPolicy, AclRole, AclToken, NodeIdentity, PolicyLink, RoleLink, ServiceIdentity,
     TemplateVariables, TemplatedPolicy,
@@ -139,7 +140,7 @@ fn lowered(value: Value) -> Value {
         Value::Object(members) => {
             let members = members.into_iter().filter(|(_, value)| !value.is_null());
             let members = members.map(|(name, value)| (name.to_lowercase(), lowered(value)));
-            Value::Object(members.collect::<Map<_, _>>())
+            Value::Object(members.collect_by_extend::<Map<_, _>>())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(lowered).collect()),
         value => value,

@@ -12,6 +12,7 @@ mod statsd;
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
+use curia_collections::Collect;
 use curia_config::acl::Secret;
 use curia_gateway::{AgentProcess, ClusterView};
 use curia_io::random::random_uuid;
@@ -437,8 +438,10 @@ fn filtered(json: &[u8], filter: &Filter) -> Bytes {
     let passes = |row: &serde_json::value::RawValue| {
         serde_json::from_str(row.get()).is_ok_and(|row| filter.matches(&row))
     };
-    let rows: std::collections::BTreeMap<_, _> =
-        rows.into_iter().filter(|(_, row)| passes(row)).collect();
+    let rows = rows
+        .into_iter()
+        .filter(|(_, row)| passes(row))
+        .collect_map();
     serde_json::to_vec(&rows)
         .expect("plain data into memory")
         .into()

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use curia_collections::Collect;
 use curia_gateway::{Gateway, ServerRequests};
 use curia_membership::operator::{ClusterState, Operation, ServerState};
 use curia_runtime::clock::unix_time;
@@ -119,7 +120,7 @@ fn document(state: &ClusterState) -> Value {
         "FeatureLevel": state.feature_level,
         "Leader": ids(&all, |server| server.leader).first().unwrap_or(&""),
         "Voters": ids(&all, |server| server.voter),
-        "Servers": servers.collect::<Map<_, _>>(),
+        "Servers": servers.collect_by_extend::<Map<_, _>>(),
     });
     let per_zone = |describe: &dyn Fn(&[&Keyed<'_>]) -> Value| -> Value {
         let zones = zones.iter();

@@ -1,6 +1,7 @@
 //! `/v1/session/ended`: why sessions have ended, from the records of all servers.
 
 use curia_acl::{Access, Resource};
+use curia_collections::ColdSort;
 use curia_gateway::{ClusterView, dynamic::DynGateway};
 use curia_membership::{
     ended_sessions::{Lookup, Recorded, merged},
@@ -67,7 +68,7 @@ pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
         .into_iter()
         .map(|(server, Recorded { time_ns, mut end })| {
             // Several shards together may name more keys, and the one that was asked for must stay.
-            end.keys.sort_by_key(|it| Some(it.as_str()) != key);
+            end.keys.cold_sort_by_key(|it| Some(it.as_str()) != key);
             end.more_keys |= end.keys.len() > END_KEYS_MAX;
             end.keys.truncate(END_KEYS_MAX);
             ShownEnd {
@@ -118,7 +119,7 @@ async fn collect(
         let rest = survey(gateway, Topic::EndedSessions(Lookup::of_sessions(ids))).await?;
         reports.answered.extend(rest.answered);
         reports.unreachable.extend(rest.unreachable);
-        reports.unreachable.sort();
+        reports.unreachable.cold_sort();
         reports.unreachable.dedup();
     }
     Ok(reports)

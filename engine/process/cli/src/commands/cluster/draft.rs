@@ -1,7 +1,8 @@
 //! The configuration that a bundle would give a machine, read from a temporary directory.
 
-use std::{collections::BTreeMap, fs, path::PathBuf};
+use std::{fs, path::PathBuf};
 
+use curia_collections::Collect;
 use curia_config::AgentConfig;
 
 use super::{
@@ -47,12 +48,11 @@ impl Draft {
             !own.ends_with(BOOTSTRAP)
                 && generated.iter().all(|it| it.file_name() != own.file_name())
         });
-        let by_name = BTreeMap::from_iter(
-            own_files
-                .iter()
-                .chain(&generated)
-                .map(|it| (it.file_name(), it.clone())),
-        );
+        let by_name = own_files
+            .iter()
+            .chain(&generated)
+            .map(|it| (it.file_name(), it.clone()))
+            .collect_map();
         let as_installed =
             |text: String| text.replace(&*root.to_string_lossy(), &target.root.to_string_lossy());
         let validated = |files: &[PathBuf]| {

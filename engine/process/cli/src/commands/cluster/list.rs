@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
+use curia_collections::ColdSort;
 
 use super::{
     access::Access,
@@ -51,6 +52,6 @@ pub(super) fn run(flags: &ListFlags) -> Result<(), CliError> {
     }
     let role_of = |name: &str| folder.plan.machines[name].role;
     names.retain(|name| flags.role.is_none_or(|role| role == role_of(name)));
-    names.sort_by_key(|name| role_of(name) == Role::Client);
+    names.cold_sort_by_key(|name| role_of(name) == Role::Client);
     names.into_iter().try_for_each(say)
 }

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, fmt, net::IpAddr};
 
 use clap::ValueEnum;
+use curia_collections::{ColdSort, Collect};
 use curia_io::random::random_uuid;
 use curia_tls::cluster_key::ClusterKey;
 use serde::{Deserialize, Serialize};
@@ -153,7 +154,7 @@ impl Machine {
                 .into_iter()
                 .chain(backup)
                 .map(token)
-                .collect(),
+                .collect_map(),
         }
     }
 }
@@ -222,7 +223,7 @@ impl Plan {
     /// Whether it has these servers, and no other.
     pub(super) fn has_servers(&self, servers: &[(String, IpAddr)]) -> bool {
         let mut sorted = servers.to_vec();
-        sorted.sort();
+        sorted.cold_sort();
         self.servers() == sorted
     }
 

@@ -10,6 +10,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
+use curia_collections::{ColdSort, Collect};
 use curia_runtime::clock::unix_time;
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -140,7 +141,7 @@ fn fetch<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, CliError
 }
 
 fn client_agents(list: ClientList, nodes: Vec<CatalogNode>) -> Survey {
-    let nodes = BTreeMap::from_iter(nodes.iter().map(|node| (&node.node, node)));
+    let nodes = nodes.iter().map(|node| (&node.node, node)).collect_map();
     let seen = list.clients.into_iter().filter_map(|row| {
         let node = nodes.get(&row.name)?;
         let is_alive = row.status == Liveness::Alive;
@@ -152,13 +153,13 @@ fn client_agents(list: ClientList, nodes: Vec<CatalogNode>) -> Survey {
         };
         Some((row.name, seen))
     });
-    seen.collect()
+    seen.collect_map()
 }
 
 fn servers(state: AutopilotState, answers: &ServerList, now_ms: u64) -> Survey {
     let mut members = Vec::from_iter(state.servers.into_values());
     // Of a server and its predecessor with the same name, the successor comes last.
-    members.sort_by_key(|member| (member.node_status == Liveness::Alive, member.healthy));
+    members.cold_sort_by_key(|member| (member.node_status == Liveness::Alive, member.healthy));
     let mut survey = Survey::new();
     for member in members {
         let answer = answers.servers.iter().find(|row| row.name == member.name);

@@ -2,11 +2,9 @@
 //!
 //! The order matters: the bootstrap token is deleted before a snapshot agent's token exists, so no archive has it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeMap, fmt};
 
+use curia_collections::Collect;
 use curia_runtime::clock::unix_time;
 use serde::Deserialize;
 use serde_json::json;
@@ -91,7 +89,7 @@ impl Listing {
 
     /// The tokens that the plan neither has nor has revoked.
     pub(super) fn foreign<'a>(&'a self, plan: &Plan) -> impl Iterator<Item = &'a Listed> + use<'a> {
-        let known = BTreeSet::from_iter(plan.accessors().chain(plan.revoked.clone()));
+        let known = plan.accessors().chain(plan.revoked.clone()).collect_set();
         self.iter().filter(move |it| !known.contains(&it.accessor))
     }
 

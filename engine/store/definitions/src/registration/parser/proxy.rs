@@ -1,5 +1,6 @@
 //! Parses a service's `Proxy` and `Connect`, which are kept as JSON in the API's spelling.
 
+use curia_collections::Collect;
 use serde_json::Value;
 
 use crate::{
@@ -84,7 +85,7 @@ fn as_in_the_api(block: Value) -> Value {
         };
         (spelt, value)
     };
-    fields.into_iter().map(respelt).collect()
+    Value::Object(fields.into_iter().map(respelt).collect_by_extend())
 }
 
 fn single(value: Value) -> Value {

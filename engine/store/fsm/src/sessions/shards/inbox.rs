@@ -3,8 +3,7 @@
 //! Invariant: every holder of a key is a known session, except from the switch of a restore until the end of the
 //! next full set that was made after that restore.
 
-use std::collections::BTreeSet;
-
+use curia_collections::Collect;
 use curia_fault::mutant;
 use curia_state::{
     KvRow, Tables, Txn,
@@ -169,7 +168,7 @@ pub(super) fn take_page(
 ) {
     store_cursor(txn, index, to.clone());
     let known_key = |id: &str| KnownSession(id).primary_key();
-    let live: BTreeSet<_> = sessions.iter().map(|it| known_key(&it.id)).collect();
+    let live = sessions.iter().map(|it| known_key(&it.id)).collect_set();
     let last = to.set_after.as_deref().map(known_key);
     let all = txn.tables().system_metadata.view();
     let mut rows = all.prefix(KnownSession::PREFIX.as_bytes());

@@ -14,6 +14,7 @@ mod tests;
 
 use std::{cmp::Ordering, mem, ops::AddAssign};
 
+use curia_collections::ColdSort;
 use curia_state::KEY_OVERHEAD_BYTES;
 use serde::{Deserialize, Serialize};
 use wire::{Placement, limits::QUESTION_BYTES_MAX};
@@ -147,7 +148,8 @@ impl Usage {
         self.other_folders += part.other_folders;
         self.other += part.other;
         self.partial.extend(part.partial);
-        self.partial.sort_by(|one, other| one.name.cmp(&other.name));
+        self.partial
+            .cold_sort_by(|one, other| one.name.cmp(&other.name));
         self.partial.dedup_by(|later, first| {
             let is_same = later.name == first.name;
             if is_same {
@@ -166,7 +168,7 @@ impl Usage {
 
     fn rank(&mut self, mut folders: Vec<Folder>, limit: usize) {
         folders.append(&mut self.largest);
-        folders.sort();
+        folders.cold_sort();
         let mut names_bytes = 0;
         for folder in folders {
             if self.largest.len() < limit && names_bytes < NAMES_BYTES_MAX {

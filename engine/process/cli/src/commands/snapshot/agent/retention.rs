@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use curia_archive::container::Meta;
+use curia_collections::Collect;
 
 use super::{
     LOG,
@@ -33,7 +34,7 @@ pub(super) fn apply(
     }
     let storage = reader.storage;
     let mut listed = storage.list(reader.cancel)?;
-    let stored = BTreeSet::from_iter(listed.iter().copied().chain([saved]));
+    let stored = listed.iter().copied().chain([saved]).collect_set();
     let mut history = History {
         reader,
         newest,

@@ -3,6 +3,7 @@
 use std::{fmt::Display, fs::File, io, io::Read, path::Path, time::SystemTime};
 
 use curia_archive::container::{Meta, peek};
+use curia_collections::ColdSort;
 
 use super::cancel::{Cancel, Failure};
 use crate::commands::snapshot::{files, progress::Progress};
@@ -112,7 +113,7 @@ pub(super) fn expired(
         return Vec::new();
     };
     stored.retain(|id| *id < saved);
-    stored.sort_unstable();
+    stored.cold_sort();
     stored.dedup();
     stored.truncate(stored.len().saturating_sub(earlier_kept));
     stored
