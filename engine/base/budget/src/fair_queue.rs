@@ -82,16 +82,48 @@ pub struct Place {
     arrival: u64,
 }
 
-/// Items that wait, each for a client.
+/// The clients that wait. It is apart from the items, so that it is compiled once.
 #[derive(Debug)]
-pub struct FairQueue<T> {
-    items: BTreeMap<Place, (ClientId, T)>,
+struct Waiting {
     /// For each client that waits: its last tag, and the number of its items.
     clients: BTreeMap<ClientId, (u64, usize)>,
     /// For each host that waits: the number of its clients.
     hosts: BTreeMap<Host, u64>,
     /// For each token that waits: the number of its hosts.
     tokens: BTreeMap<u32, u64>,
+}
+
+impl Waiting {
+    /// Counts an item, and returns its tag.
+    fn add(&mut self, client: ClientId, served: u64) -> u64 {
+        let (last_tag, count) = self.clients.entry(client).or_default();
+        let addresses = self.tokens.entry(client.token).or_default();
+        let applications = self.hosts.entry(client.host()).or_default();
+        *addresses += u64::from(*applications == 0);
+        *applications += u64::from(*count == 0);
+        *last_tag = served.max(*last_tag) + *addresses * *applications;
+        *count += 1;
+        *last_tag
+    }
+
+    fn remove(&mut self, client: ClientId) {
+        if let Entry::Occupied(mut waiting) = self.clients.entry(client) {
+            waiting.get_mut().1 -= 1;
+            if waiting.get().1 == 0 {
+                waiting.remove();
+                if count_down(&mut self.hosts, client.host()) {
+                    count_down(&mut self.tokens, client.token);
+                }
+            }
+        }
+    }
+}
+
+/// Items that wait, each for a client.
+#[derive(Debug)]
+pub struct FairQueue<T> {
+    items: BTreeMap<Place, (ClientId, T)>,
+    waiting: Waiting,
     /// The greatest tag that was served.
     served: u64,
     arrivals: u64,
@@ -108,9 +140,11 @@ impl<T> FairQueue<T> {
     pub const fn new() -> Self {
         Self {
             items: BTreeMap::new(),
-            clients: BTreeMap::new(),
-            hosts: BTreeMap::new(),
-            tokens: BTreeMap::new(),
+            waiting: Waiting {
+                clients: BTreeMap::new(),
+                hosts: BTreeMap::new(),
+                tokens: BTreeMap::new(),
+            },
             served: 0,
             arrivals: 0,
         }
@@ -133,16 +167,9 @@ impl<T> FairQueue<T> {
 
     /// Adds an item.
     pub fn push(&mut self, client: ClientId, item: T) -> Place {
-        let (last_tag, count) = self.clients.entry(client).or_default();
-        let addresses = self.tokens.entry(client.token).or_default();
-        let applications = self.hosts.entry(client.host()).or_default();
-        *addresses += u64::from(*applications == 0);
-        *applications += u64::from(*count == 0);
-        *last_tag = self.served.max(*last_tag) + *addresses * *applications;
-        *count += 1;
         self.arrivals += 1;
         let place = Place {
-            tag: *last_tag,
+            tag: self.waiting.add(client, self.served),
             arrival: self.arrivals,
         };
         self.items.insert(place, (client, item));
@@ -168,15 +195,7 @@ impl<T> FairQueue<T> {
     /// Takes an item that no longer waits.
     pub fn remove(&mut self, place: Place) -> Option<T> {
         let (client, item) = self.items.remove(&place)?;
-        if let Entry::Occupied(mut waiting) = self.clients.entry(client) {
-            waiting.get_mut().1 -= 1;
-            if waiting.get().1 == 0 {
-                waiting.remove();
-                if count_down(&mut self.hosts, client.host()) {
-                    count_down(&mut self.tokens, client.token);
-                }
-            }
-        }
+        self.waiting.remove(client);
         Some(item)
     }
 
@@ -217,7 +236,12 @@ mod tests {
             order(queue, &["a1", "a1", "a1", "a1", "a2"]),
             "a1 a1 a2 a1 a1"
         );
-        assert!(queue.clients.is_empty() && queue.hosts.is_empty() && queue.tokens.is_empty());
+        let Waiting {
+            clients,
+            hosts,
+            tokens,
+        } = &queue.waiting;
+        assert!(clients.is_empty() && hosts.is_empty() && tokens.is_empty());
     }
 
     #[test]

@@ -1,4 +1,6 @@
 //! The map for caches: it evicts the least recently used entries while its kind has no room, and drops idle ones.
+//!
+//! The functions that change the maps are never inlined, so that only the crate that owns a cache compiles them.
 
 use std::{borrow::Borrow, collections::BTreeMap, time::Duration};
 
@@ -97,6 +99,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
     }
 
     /// A value, which becomes the most recently used.
+    #[inline(never)]
     pub fn get<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -114,6 +117,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
 
     /// Inserts or replaces an entry, and [trims](Self::trim) the map. `heap_bytes` is what key and value hold that
     /// has no charge of its own.
+    #[inline(never)]
     pub fn insert(&mut self, key: K, value: V, heap_bytes: usize) {
         self.remove(&key);
         let bytes = heap_bytes + ENTRY_BYTES + 2 * (2 * size_of::<K>() + size_of::<V>());
@@ -131,6 +135,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
     }
 
     /// Removes an entry, and returns it with its key.
+    #[inline(never)]
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
     where
         K: Borrow<Q>,
@@ -143,7 +148,7 @@ impl<K: Ord + Clone, V> Lru<K, V> {
 
     /// Removes the least recently used entry.
     pub fn pop(&mut self) -> Option<(K, V)> {
-        let (_, key) = self.by_use.pop_first()?;
+        let key = self.by_use.values().next()?.clone();
         self.remove(&key)
     }
 
@@ -160,15 +165,16 @@ impl<K: Ord + Clone, V> Lru<K, V> {
 
     /// As [`Self::sweep`]. `keeps` decides on each entry, by the time since its last use.
     pub fn sweep_by(&mut self, mut keeps: impl FnMut(&K, &V, Duration) -> bool) {
-        self.entries.retain(|key, entry| {
+        let mut unwanted = Vec::new();
+        for (key, entry) in &mut self.entries {
             entry.idle_sweeps += 1;
-            let stays = keeps(key, &entry.value, SWEEP_INTERVAL * entry.idle_sweeps);
-            if !stays {
-                self.by_use.remove(&entry.last_use);
-                self.charge.set(self.charge.bytes() - entry.bytes);
+            if !keeps(key, &entry.value, SWEEP_INTERVAL * entry.idle_sweeps) {
+                unwanted.push(key.clone());
             }
-            stays
-        });
+        }
+        for key in unwanted {
+            self.remove(&key);
+        }
         self.trim();
     }
 
