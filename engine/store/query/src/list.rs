@@ -166,6 +166,12 @@ impl<D: InSchema> Rows<D> {
 
     /// Calls `each` with the next rows until it returns false. False itself at the end.
     pub fn scan(&mut self, tables: &Tables, mut each: impl FnMut(&D::Row) -> bool) -> bool {
+        self.scan_dyn(tables, &mut each)
+    }
+
+    /// It takes a trait object, because each type of closure would compile it again.
+    #[inline(never)]
+    fn scan_dyn(&mut self, tables: &Tables, each: &mut dyn FnMut(&D::Row) -> bool) -> bool {
         match self {
             Self::Keyed(cursor) => cursor.scan(each),
             Self::Found(found) => D::of(tables).scan(found, each),
@@ -179,12 +185,11 @@ impl<D: InSchema> Rows<D> {
             Self::Chained(parts) => {
                 let mut goes_on = true;
                 while goes_on && let Some(part) = parts.front_mut() {
-                    // A trait object, because each type of closure would compile this function again.
-                    let each: &mut dyn FnMut(&D::Row) -> bool = &mut |row| {
+                    let has_more = part.scan_dyn(tables, &mut |row| {
                         goes_on = each(row);
                         goes_on
-                    };
-                    if !part.scan(tables, each) {
+                    });
+                    if !has_more {
                         parts.pop_front();
                     }
                 }
@@ -215,9 +220,9 @@ impl<D: InSchema> Rows<D> {
 }
 
 /// A list of rows.
-pub(crate) struct List<D: InSchema, W> {
+pub(crate) struct List<D: InSchema> {
     rows: Rows<D>,
-    write: W,
+    write: Write<D::Row>,
     cost: usize,
     order: Option<Sorting<D>>,
     brackets: [u8; 2],
@@ -225,25 +230,31 @@ pub(crate) struct List<D: InSchema, W> {
     limit: u64,
 }
 
+type Write<R> = Box<dyn Fn(&Tables, &R, &mut Vec<u8>) -> usize>;
 type Rank<R> = Box<dyn Fn(&Tables, &R) -> u128>;
+type Sort<R> = Box<dyn Fn(&mut [(u128, R)])>;
 
 /// Rows that are being sorted.
 struct Sorting<D: InSchema> {
     rank: Rank<D::Row>,
-    then: fn(&D::Row, &D::Row) -> Ordering,
+    /// A trait object, so that only the tables that are sorted compile a sort.
+    sort: Sort<D::Row>,
     ranked: Vec<(u128, D::Row)>,
 }
 
-impl<D, W> List<D, W>
-where
-    D: InSchema,
-    W: Fn(&Tables, &D::Row, &mut Vec<u8>) -> usize + 'static,
-{
+fn sort_ranked<R>(ranked: &mut [(u128, R)], then: fn(&R, &R) -> Ordering) {
+    ranked.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| then(&a.1, &b.1)));
+}
+
+impl<D: InSchema> List<D> {
     /// As [`Made::of`]; `write` returns how many bytes a filter had to look at.
-    pub fn new(rows: Rows<D>, write: W) -> Self {
+    pub fn new(
+        rows: Rows<D>,
+        write: impl Fn(&Tables, &D::Row, &mut Vec<u8>) -> usize + 'static,
+    ) -> Self {
         Self {
             rows,
-            write,
+            write: Box::new(write),
             cost: 1,
             order: None,
             brackets: ARRAY,
@@ -274,8 +285,11 @@ where
         rank: impl Fn(&Tables, &D::Row) -> u128 + 'static,
         then: fn(&D::Row, &D::Row) -> Ordering,
     ) -> Self {
-        let (rank, ranked) = (Box::new(rank), Vec::new());
-        let order = Some(Sorting { rank, then, ranked });
+        let order = Some(Sorting::<D> {
+            rank: Box::new(rank),
+            sort: Box::new(move |ranked| sort_ranked(ranked, then)),
+            ranked: Vec::new(),
+        });
         Self { order, ..self }
     }
 
@@ -285,11 +299,7 @@ where
     }
 }
 
-impl<D, W> Slices for List<D, W>
-where
-    D: InSchema,
-    W: Fn(&Tables, &D::Row, &mut Vec<u8>) -> usize + 'static,
-{
+impl<D: InSchema> Slices for List<D> {
     fn next(&mut self, tables: &Tables, out: &mut Vec<u8>) -> bool {
         let (mut left, end) = (SLICE_ROWS, work::spent() + SLICE_WORK);
         let less = |left: usize, cost| {
@@ -299,7 +309,7 @@ where
                 0
             }
         };
-        if let Some(Sorting { rank, then, ranked }) = &mut self.order {
+        if let Some(Sorting { rank, sort, ranked }) = &mut self.order {
             while self.rows.scan(tables, |row| {
                 ranked.push((rank(tables, row), row.clone()));
                 work::visited(1);
@@ -311,7 +321,7 @@ where
                 }
             }
             // In one go: a few milliseconds for a hundred thousand.
-            ranked.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| then(&a.1, &b.1)));
+            sort(ranked);
             self.rows = Rows::Sorted(mem::take(ranked).into_iter());
             self.order = None;
         }

@@ -137,6 +137,7 @@ impl<R> Secondary<R> {
     }
 
     /// Computes the keys for replacing `old` by `new` and checks the constraints. Changes no entry.
+    #[inline(never)]
     pub(crate) fn prepare(&mut self, old: Option<&R>, new: Option<&R>) -> Result<(), IndexError> {
         self.going.clear();
         self.coming.clear();

@@ -13,9 +13,11 @@
 //! point index's rows under a prefix that is still being swept.
 //!
 //! The large generic methods are never inlined. Other crates then call this crate's instance for each table, and do not
-//! compile their own.
+//! compile their own. Code for the point index is behind [`TableDef::POINT_INDEX`], so other tables do not compile it.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, mem};
+
+use curia_collections::Outlined;
 
 use crate::{
     index::{IndexDef, IndexError, Key, Keys, Lookup},
@@ -93,18 +95,19 @@ enum Under {
 #[derive(Debug)]
 pub struct Table<D: TableDef> {
     rows: Tree<D::Row>,
-    point: Option<PointIndex<D::Row>>,
+    point: Outlined<Option<PointIndex<D::Row>>>,
     /// Oldest first; empty without a point index.
-    cuts: VecDeque<Cut<D::Row>>,
-    secondaries: Vec<Secondary<D::Row>>,
+    cuts: Outlined<VecDeque<Cut<D::Row>>>,
+    secondaries: Outlined<Vec<Secondary<D::Row>>>,
 }
 
 impl<D: TableDef> Default for Table<D> {
     fn default() -> Self {
-        Self {
-            point: D::POINT_INDEX.then(PointIndex::new),
-            ..Self::nothing()
+        let mut table = Self::nothing();
+        if D::POINT_INDEX {
+            *table.point = Some(PointIndex::new());
         }
+        table
     }
 }
 
@@ -116,10 +119,13 @@ pub fn digest_weight(table: u16) -> u64 {
 impl<D: TableDef> Table<D> {
     /// The row of this primary key.
     pub fn get(&self, key: &[u8]) -> Option<&D::Row> {
-        match &self.point {
-            Some(point) if self.cuts.is_empty() || !self.may_be_cut(key) => point.get(key),
-            _ => self.rows.get(key),
+        if D::POINT_INDEX
+            && let Some(point) = &*self.point
+            && (self.cuts.is_empty() || !self.may_be_cut(key))
+        {
+            return point.get(key);
         }
+        self.rows.get(key)
     }
 
     /// Whether the point index may still hold a removed row of this key.
@@ -130,7 +136,7 @@ impl<D: TableDef> Table<D> {
 
     /// Prefetches what writing these keys will read. `row` prefetches a row.
     pub(crate) fn prefetch(&self, keys: &[&[u8]], mut row: impl FnMut(&D::Row)) {
-        let Some(point) = &self.point else { return };
+        let Some(point) = &*self.point else { return };
         for keys in keys.chunks(PROBED_TOGETHER) {
             let found = point.probe(keys);
             for (held, position) in found.iter().flatten() {
@@ -147,7 +153,7 @@ impl<D: TableDef> Table<D> {
     /// Prefetches what looking these keys up will read, and their rows.
     #[inline(never)]
     pub fn prefetch_rows(&self, keys: &[&[u8]]) {
-        let Some(point) = &self.point else { return };
+        let Some(point) = &*self.point else { return };
         for keys in keys.chunks(PROBED_TOGETHER) {
             let found = point.probe(keys);
             let rows = || found.iter().flatten().map(|(row, _)| *row);
@@ -199,33 +205,31 @@ impl<D: TableDef> Table<D> {
     }
 
     /// A read-only copy of the table with its indexes. O(1) per index.
+    #[inline(never)]
     pub(crate) fn frozen(&self) -> Self {
-        Self {
-            rows: self.rows.frozen(),
-            // The point index holds only the current state; lookups use the tree instead.
-            point: None,
-            cuts: VecDeque::new(),
-            secondaries: self.secondaries.iter().map(Secondary::frozen).collect(),
-        }
+        // The point index holds only the current state; lookups use the tree instead.
+        let secondaries = self.secondaries.iter().map(Secondary::frozen).collect();
+        Self::without_point_index(self.rows.frozen(), secondaries)
     }
 
     /// A copy that finds rows only by their primary keys. O(1).
     pub(crate) fn without_indexes(&self) -> Self {
-        Self {
-            rows: self.rows.frozen(),
-            point: None,
-            cuts: VecDeque::new(),
-            secondaries: Vec::new(),
-        }
+        Self::without_point_index(self.rows.frozen(), Vec::new())
     }
 
     /// An empty read-only table.
+    #[inline(never)]
     pub(crate) fn nothing() -> Self {
+        let secondaries = D::secondaries().into_iter().map(Secondary::new).collect();
+        Self::without_point_index(Tree::new(), secondaries)
+    }
+
+    fn without_point_index(rows: Tree<D::Row>, secondaries: Vec<Secondary<D::Row>>) -> Self {
         Self {
-            rows: Tree::new(),
-            point: None,
-            cuts: VecDeque::new(),
-            secondaries: D::secondaries().into_iter().map(Secondary::new).collect(),
+            rows,
+            point: Outlined::default(),
+            cuts: Outlined::default(),
+            secondaries: secondaries.into(),
         }
     }
 
@@ -252,24 +256,27 @@ impl<D: TableDef> Table<D> {
         self.sweep(SWEPT_PER_WRITE);
         old.into_iter().chain([&row]).for_each(Self::count_work);
         if !(D::is_unindexed(&row) && old.is_none_or(D::is_unindexed)) {
-            for secondary in &mut self.secondaries {
+            for secondary in self.secondaries.iter_mut() {
                 secondary.prepare(old, Some(&row))?;
             }
             self.secondaries
                 .iter_mut()
                 .for_each(|secondary| secondary.apply(row.key()));
         }
-        let (Some(point), rows) = (&mut self.point, &mut self.rows) else {
-            self.rows.insert(row);
-            return Ok(());
-        };
-        point.insert_with(row.clone(), |replaced| match replaced {
-            Some((held, position)) if rows.at(position).is_some_and(|it| it.is(held)) => {
-                rows.replace_at(position, row);
-                position
-            }
-            _ => rows.put(row).1,
-        });
+        let rows = &mut self.rows;
+        if D::POINT_INDEX
+            && let Some(point) = &mut *self.point
+        {
+            point.insert_with(row.clone(), |replaced| match replaced {
+                Some((held, position)) if rows.at(position).is_some_and(|row| row.is(held)) => {
+                    rows.replace_at(position, row);
+                    position
+                }
+                _ => rows.put(row).1,
+            });
+        } else {
+            rows.insert(row);
+        }
         Ok(())
     }
 
@@ -297,7 +304,9 @@ impl<D: TableDef> Table<D> {
         self.get(key)?;
         let old = self.rows.remove_present(key);
         Self::count_work(&old);
-        if let Some(point) = &mut self.point {
+        if D::POINT_INDEX
+            && let Some(point) = &mut *self.point
+        {
             point.remove(old.key());
         }
         forget(&mut self.secondaries, &old);
@@ -346,7 +355,7 @@ impl<D: TableDef> Table<D> {
                 });
             }
         }
-        if self.point.is_some() {
+        if D::POINT_INDEX && self.point.is_some() {
             self.cuts.push_back(Cut {
                 prefix: prefix.into(),
                 rows: before.prefix(prefix),
@@ -364,14 +373,18 @@ impl<D: TableDef> Table<D> {
             return;
         }
         work::visited(before.count_prefix(prefix) / RESTORED_PER_UNIT);
-        if let Some(cut) = self.cuts.iter().rposition(|cut| *cut.prefix == *prefix) {
+        if D::POINT_INDEX
+            && let Some(cut) = self.cuts.iter().rposition(|cut| *cut.prefix == *prefix)
+        {
             self.cuts.remove(cut);
         }
         each(before.prefix(prefix), |row| {
-            if let Some(point) = &mut self.point {
+            if D::POINT_INDEX
+                && let Some(point) = &mut *self.point
+            {
                 point.insert(row.clone());
             }
-            for secondary in &mut self.secondaries {
+            for secondary in self.secondaries.iter_mut() {
                 let known = secondary.prepare(None, Some(row));
                 known.expect("it was stored before");
                 secondary.apply(row.key());
@@ -380,11 +393,15 @@ impl<D: TableDef> Table<D> {
     }
 
     /// Takes about `rows` rows of the oldest cuts out of the point index; true while there are more.
-    #[inline(never)]
     fn sweep(&mut self, rows: usize) -> bool {
+        D::POINT_INDEX && !self.cuts.is_empty() && self.sweep_cuts(rows)
+    }
+
+    #[inline(never)]
+    fn sweep_cuts(&mut self, rows: usize) -> bool {
         let mut left = rows;
         while left > 0
-            && let (Some(cut), Some(point)) = (self.cuts.front_mut(), &mut self.point)
+            && let (Some(cut), Some(point)) = (self.cuts.front_mut(), &mut *self.point)
         {
             let more = cut.rows.scan(|gone| {
                 // A row written under this key after the cut must stay.
@@ -499,7 +516,7 @@ impl<D: TableDef> Table<D> {
     pub fn scan(&self, found: &mut Found, mut each: impl FnMut(&D::Row) -> bool) -> bool {
         let (prefix, from) = match &mut found.0 {
             Under::Entries(entries) => {
-                if self.point.is_some() {
+                if D::POINT_INDEX && self.point.is_some() {
                     self.prefetch_rows(&entries.look_ahead());
                 }
                 return entries.scan(|primary| each(self.indexed(primary)));
@@ -623,13 +640,16 @@ impl<D: TableDef> Table<D> {
     #[inline(never)]
     pub(crate) fn discard(mut self) -> Discarded<D::Row> {
         let memory = self.memory();
+        let parts = if D::POINT_INDEX
+            && let Some(point) = &mut *self.point
+        {
+            point.take_parts()
+        } else {
+            Vec::new()
+        };
         Discarded {
             bytes: memory.live + memory.held,
-            parts: self
-                .point
-                .as_mut()
-                .map(PointIndex::take_parts)
-                .unwrap_or_default(),
+            parts,
             secondaries: self.secondaries.iter().map(Secondary::graveyard).collect(),
             rows: self.rows.graveyard().clone(),
         }
@@ -642,7 +662,7 @@ impl<D: TableDef> Table<D> {
         let mut keys = Default::default();
         each(self.rows.view().cursor(), |row| {
             assert!(self.get(row.key()).is_some_and(|found| found.is(row)));
-            if let Some(point) = &self.point {
+            if let Some(point) = &*self.point {
                 assert!(point.get(row.key()).is_some_and(|found| found.is(row)));
             }
             D::primary()
@@ -662,7 +682,7 @@ impl<D: TableDef> Table<D> {
                 expected.extend(keys.iter().map(|key| (key.to_vec(), row.key().to_vec())));
             }
         });
-        if let Some(point) = &self.point {
+        if let Some(point) = &*self.point {
             let unswept = self
                 .cuts
                 .iter()
@@ -708,7 +728,6 @@ fn each<R: Row>(mut cursor: Cursor<R>, mut each: impl FnMut(&R)) {
 }
 
 /// What is left of a table that was replaced.
-#[derive(Debug)]
 pub(crate) struct Discarded<R: Row> {
     bytes: u64,
     parts: Vec<DiscardedPart<R>>,
@@ -717,13 +736,20 @@ pub(crate) struct Discarded<R: Row> {
 }
 
 /// Memory that is freed incrementally.
-pub(crate) trait Release: std::fmt::Debug {
+pub(crate) trait Release {
     /// Frees about `rows` rows; true while there is or can be more.
     fn release_some(&mut self, rows: usize) -> bool;
     /// Frees about so many entries of each secondary index.
     fn release_entries(&self, entries: usize);
     /// The memory before anything was freed, bytes.
     fn bytes(&self) -> u64;
+}
+
+// As a supertrait, `Debug` would put the code that formats every kind of row into the binary.
+impl std::fmt::Debug for dyn Release {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Release")
+    }
 }
 
 impl<R: Row> Release for Discarded<R> {
@@ -758,16 +784,17 @@ impl<R: Row> Release for Discarded<R> {
 /// Builds a table from rows in ascending order of the primary key.
 #[derive(Debug)]
 pub(crate) struct TableBuilder<D: TableDef> {
-    rows: TreeBuilder<D::Row>,
+    rows: Outlined<TreeBuilder<D::Row>>,
     rest: Table<D>,
     /// Scratch space.
     keys: Keys,
 }
 
 impl<D: TableDef> Default for TableBuilder<D> {
+    #[inline(never)]
     fn default() -> Self {
         Self {
-            rows: TreeBuilder::new(),
+            rows: Outlined::default(),
             rest: Table::default(),
             keys: Keys::default(),
         }
@@ -791,11 +818,13 @@ impl<D: TableDef> TableBuilder<D> {
     pub(crate) fn push(&mut self, row: D::Row) -> Result<(), BuildError> {
         D::primary().keys_of(&row, &mut self.keys)?;
         self.rows.push(row.clone()).map_err(|_| BuildError::Order)?;
-        for secondary in &mut self.rest.secondaries {
+        for secondary in self.rest.secondaries.iter_mut() {
             secondary.prepare(None, Some(&row))?;
             secondary.apply(row.key());
         }
-        if let Some(point) = &mut self.rest.point {
+        if D::POINT_INDEX
+            && let Some(point) = &mut *self.rest.point
+        {
             point.insert(row);
         }
         Ok(())
@@ -813,10 +842,8 @@ impl<D: TableDef> TableBuilder<D> {
 
     /// The table.
     #[inline(never)]
-    pub(crate) fn finish(self) -> Table<D> {
-        Table {
-            rows: self.rows.finish(),
-            ..self.rest
-        }
+    pub(crate) fn finish(mut self) -> Table<D> {
+        self.rest.rows = mem::take(&mut *self.rows).finish();
+        self.rest
     }
 }

@@ -21,6 +21,14 @@ pub(crate) trait Restored: Record {
     fn forget_ours(&mut self) {}
     /// Makes the TTL start with the next ticks of the lease clock, if the record has one.
     fn restart_ttl(&mut self) {}
+
+    /// A copy with these indexes. It is never inlined, because the code that clones a record is large.
+    #[inline(never)]
+    fn with_indexes(&self, create: u64, modify: u64) -> Self {
+        let mut record = self.clone();
+        record.set_indexes(create, modify);
+        record
+    }
 }
 
 macro_rules! restored {
@@ -83,10 +91,10 @@ impl Restored for Coordinate {
 }
 
 /// Whether two records are equal except for their indexes and internal fields.
+#[inline(never)]
 pub(crate) fn is_same<T: Restored>(a: &T, b: &T) -> bool {
     let comparable = |record: &T| {
-        let mut record = record.clone();
-        record.set_indexes(0, 0);
+        let mut record = record.with_indexes(0, 0);
         record.forget_ours();
         record
     };

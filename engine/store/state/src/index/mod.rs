@@ -119,6 +119,7 @@ impl<R> IndexDef<R> {
     }
 
     /// Writes the keys of `row`, sorted, each once, after checking all attributes but `unique`.
+    #[inline(never)]
     pub fn keys_of(&self, row: &R, keys: &mut Keys) -> Result<(), IndexError> {
         keys.clear();
         match &self.writer {

@@ -116,6 +116,7 @@ pub struct RecordRow<T>(Rc<Parts<T>>);
 const _: () = assert!(RC_HEADER_BYTES + size_of::<Parts<Check>>() <= 384);
 
 #[derive(Clone)]
+#[repr(C)] // With equal offsets, the compiler merges the tables' copies of the code that reads only these fields.
 struct Parts<T> {
     key: Box<[u8]>,
     /// Filled only by [`RecordRow::bytes`]. The second box makes the pointer thin.
@@ -179,6 +180,7 @@ impl<T: Record> RecordRow<T> {
     }
 
     /// As [`Self::new`]. The empty buffer `bytes` receives the canonical bytes.
+    #[inline(never)]
     fn encoded(record: T, bytes: &mut Vec<u8>) -> Result<Self, RecordError> {
         let mut key = Key::default();
         record.primary_key(&mut key);

@@ -135,10 +135,17 @@ fn undo<D: TableDef>(table: &mut Table<D>, change: RowChange<D::Row>) {
 }
 
 /// The rows of one table in order, as canonical bytes, in slices.
-pub trait RowSource: std::fmt::Debug {
+pub trait RowSource {
     /// Appends {length u32, canonical bytes} of the next rows until `out` holds `budget` bytes, and passes
     /// each row's bytes to `each`. Returns the number of rows; 0 at the end.
     fn fill(&mut self, budget: usize, each: &mut dyn FnMut(&[u8]), out: &mut Vec<u8>) -> u32;
+}
+
+// As a supertrait, `Debug` would put the code that formats every kind of row into the binary.
+impl std::fmt::Debug for dyn RowSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RowSource")
+    }
 }
 
 /// Implements [`RowSource`] for readers that have `scan`.
@@ -282,9 +289,16 @@ macro_rules! tables {
         }
 
         /// Builds all tables from rows in table order and key order.
-        #[derive(Debug, Default)]
+        #[derive(Debug)]
         pub struct TablesBuilder {
             $($field: TableBuilder<$Def>,)*
+        }
+
+        // A derived function would be compiled by each crate that calls it.
+        impl Default for TablesBuilder {
+            fn default() -> Self {
+                Self { $($field: TableBuilder::default(),)* }
+            }
         }
 
         impl TablesBuilder {

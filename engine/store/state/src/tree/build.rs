@@ -87,6 +87,7 @@ impl<T: Keyed> TreeBuilder<T> {
         self.len == 0
     }
 
+    #[inline(never)]
     fn close_leaf(&mut self, high: Option<&[u8]>) {
         let skip = shared_length(self.low.as_deref(), high);
         let leaf = Leaf::new(std::mem::take(&mut self.rows), skip);

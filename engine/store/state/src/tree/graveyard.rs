@@ -33,6 +33,7 @@ struct Waiting<T> {
 }
 
 impl<T> Waiting<T> {
+    #[inline(never)]
     fn push(&mut self, link: Link<T>) {
         self.links.push(link);
         WAITING.set(WAITING.get() + 1);
@@ -96,9 +97,11 @@ impl<T: Keyed> Graveyard<T> {
 
     /// Frees about `rows` rows (at most one leaf more); true while more remain.
     pub fn release_some(&self, rows: usize) -> bool {
-        if WAITING.get() == 0 {
-            return false;
-        }
+        WAITING.get() > 0 && self.release_waiting(rows)
+    }
+
+    #[inline(never)]
+    fn release_waiting(&self, rows: usize) -> bool {
         let mut done = 0;
         while done < rows {
             let Some(link) = self.0.borrow_mut().pop() else {

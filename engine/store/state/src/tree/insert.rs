@@ -38,6 +38,7 @@ impl<T: Keyed> Tree<T> {
     }
 
     /// [`Self::insert`], which also returns where the row probably is.
+    #[inline(never)]
     pub(crate) fn put(&mut self, row: T) -> (Option<T>, Position) {
         self.begin_write();
         let Some(root) = &mut self.root else {
@@ -181,7 +182,7 @@ fn pass_on<T: Keyed>(inner: &mut Inner<T>, at: usize, low: Fence<'_>, high: Fenc
     };
     let summary = Summary::of_all(&full.rows[moved.clone()]);
     let between = separator(full.rows[cut - 1].key(), full.rows[cut].key());
-    inner.set_separator(at.min(to), between);
+    inner.separators.set(at.min(to), between);
     let (low, high) = fences(&inner.separators, to, low, high);
     let Ok([Link::Leaf(full), Link::Leaf(other)]) = inner.children.get_disjoint_mut([at, to])
     else {

@@ -15,6 +15,9 @@
 //! its first row is read ([`View::max_stamp`]), and removing a prefix takes no longer for a million
 //! rows than for ten.
 //!
+//! The tree is compiled for each table. Its large functions are never inlined, so that other crates call this crate's
+//! instances, and what does not depend on the rows is not generic.
+//!
 //! Invariants ([`Tree::check`] verifies them in tests): keys ascend strictly; every key of a subtree
 //! lies between the separators around it; every node's `skip` is at most the common prefix of those two
 //! separators; summaries are exact; only the root may be empty.
@@ -99,6 +102,7 @@ impl<T: Keyed> Default for Tree<T> {
 
 impl<T: Keyed> Tree<T> {
     /// An empty tree.
+    #[inline(never)]
     pub fn new() -> Self {
         Self {
             root: None,
@@ -233,6 +237,7 @@ impl<T: Keyed> Drop for Tree<T> {
     /// Moves the rows to the graveyard, whose other holders (views, or the code that replaced the
     /// state) free them in slices. Without another holder the process or a test is ending, and
     /// everything is freed at once.
+    #[inline(never)]
     fn drop(&mut self) {
         self.clear();
     }

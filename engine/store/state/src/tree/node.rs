@@ -16,7 +16,12 @@
 //! Separators are the shortest byte strings that separate their neighbours, so they are small. Copies
 //! of a node share them.
 
-use std::{cmp::Ordering, mem::offset_of, ops::Range, rc::Rc};
+use std::{
+    cmp::Ordering,
+    mem::offset_of,
+    ops::{Deref, Range},
+    rc::Rc,
+};
 
 use arrayvec::ArrayVec;
 
@@ -44,14 +49,20 @@ pub(super) struct Leaf<T> {
     pub(super) rows: ArrayVec<T, LEAF_ROWS_MAX>,
 }
 
-/// Subtrees, in key order.
+/// The separators of an inner node, with their heads.
 #[derive(Clone, Debug)]
-pub(super) struct Inner<T> {
+pub(super) struct Separators {
     skip: usize,
     heads: ArrayVec<u64, CHILDREN_MAX>,
     /// The eight bytes after each head.
     second_heads: ArrayVec<u64, CHILDREN_MAX>,
-    pub(super) separators: ArrayVec<Rc<[u8]>, CHILDREN_MAX>,
+    keys: ArrayVec<Rc<[u8]>, CHILDREN_MAX>,
+}
+
+/// Subtrees, in key order.
+#[derive(Clone, Debug)]
+pub(super) struct Inner<T> {
+    pub(super) separators: Separators,
     pub(super) children: ArrayVec<Link<T>, CHILDREN_MAX>,
     pub(super) summaries: ArrayVec<Summary, CHILDREN_MAX>,
 }
@@ -168,6 +179,12 @@ fn first_not(range: Range<usize>, mut before: impl FnMut(usize) -> bool) -> usiz
     low
 }
 
+/// Removes and returns the items from `at` on.
+#[inline(never)]
+fn split_off<T, const N: usize>(items: &mut ArrayVec<T, N>, at: usize) -> ArrayVec<T, N> {
+    items.drain(at..).collect()
+}
+
 impl<T: Keyed> Leaf<T> {
     /// A leaf of rows in key order whose keys all share `skip` bytes.
     pub(super) fn new(rows: ArrayVec<T, LEAF_ROWS_MAX>, skip: usize) -> Self {
@@ -176,6 +193,7 @@ impl<T: Keyed> Leaf<T> {
     }
 
     /// Number of rows with keys less than `key`, which lies between the leaf's fences.
+    #[inline(never)]
     pub(super) fn lower_bound(&self, key: &[u8]) -> usize {
         let ties = ties(&self.heads, head(key, self.skip));
         first_not(ties, |at| self.rows[at].key() < key)
@@ -226,8 +244,8 @@ impl<T: Keyed> Leaf<T> {
     pub(super) fn split_off(&mut self, at: usize) -> Self {
         Self {
             skip: self.skip,
-            heads: self.heads.drain(at..).collect(),
-            rows: self.rows.drain(at..).collect(),
+            heads: split_off(&mut self.heads, at),
+            rows: split_off(&mut self.rows, at),
         }
     }
 
@@ -244,6 +262,7 @@ impl<T: Keyed> Leaf<T> {
         }
     }
 
+    #[inline(never)]
     fn rehead(&mut self, skip: usize) {
         self.skip = skip;
         self.heads = self.rows.iter().map(|row| head(row.key(), skip)).collect();
@@ -264,28 +283,29 @@ impl<T: Keyed> Leaf<T> {
     }
 }
 
-impl<T: Keyed> Inner<T> {
-    /// A node over these children; `separators` lie between them and all share `skip` bytes.
-    pub(super) fn new(
-        separators: ArrayVec<Rc<[u8]>, CHILDREN_MAX>,
-        children: ArrayVec<Link<T>, CHILDREN_MAX>,
-        summaries: ArrayVec<Summary, CHILDREN_MAX>,
-        skip: usize,
-    ) -> Self {
-        let mut inner = Self {
+impl Deref for Separators {
+    type Target = [Rc<[u8]>];
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        &self.keys
+    }
+}
+
+impl Separators {
+    fn new(keys: ArrayVec<Rc<[u8]>, CHILDREN_MAX>, skip: usize) -> Self {
+        let mut separators = Self {
             skip,
             heads: ArrayVec::new(),
             second_heads: ArrayVec::new(),
-            separators,
-            children,
-            summaries,
+            keys,
         };
-        inner.rehead(skip);
-        inner
+        separators.rehead(skip);
+        separators
     }
 
-    /// Which child `key`, which lies between the node's fences, belongs under.
-    pub(super) fn route(&self, key: &[u8]) -> usize {
+    /// The number of separators that are at most `key`.
+    fn route(&self, key: &[u8]) -> usize {
         let same = ties(&self.heads, head(key, self.skip));
         if same.is_empty() {
             return same.start;
@@ -294,8 +314,74 @@ impl<T: Keyed> Inner<T> {
         let first = same.start;
         let same = ties(&self.second_heads[same], head(key, self.skip + 8));
         first_not(first + same.start..first + same.end, |at| {
-            *self.separators[at] <= *key
+            *self.keys[at] <= *key
         })
+    }
+
+    fn insert(&mut self, at: usize, key: Rc<[u8]>) {
+        self.heads.insert(at, head(&key, self.skip));
+        self.second_heads.insert(at, head(&key, self.skip + 8));
+        self.keys.insert(at, key);
+    }
+
+    /// Replaces separator `at`.
+    pub(super) fn set(&mut self, at: usize, key: Rc<[u8]>) {
+        self.heads[at] = head(&key, self.skip);
+        self.second_heads[at] = head(&key, self.skip + 8);
+        self.keys[at] = key;
+    }
+
+    fn drain(&mut self, range: Range<usize>) {
+        self.heads.drain(range.clone());
+        self.second_heads.drain(range.clone());
+        self.keys.drain(range);
+    }
+
+    /// Removes and returns separator `at - 1`, and those after it.
+    fn split_off(&mut self, at: usize) -> (Rc<[u8]>, Self) {
+        let right = Self {
+            skip: self.skip,
+            heads: split_off(&mut self.heads, at),
+            second_heads: split_off(&mut self.second_heads, at),
+            keys: split_off(&mut self.keys, at),
+        };
+        self.heads.pop();
+        self.second_heads.pop();
+        let between = self.keys.pop().expect("a split node had two children");
+        (between, right)
+    }
+
+    fn append(&mut self, between: Rc<[u8]>, right: Self, skip: usize) {
+        self.keys.push(between);
+        self.keys.extend(right.keys);
+        self.rehead(skip);
+    }
+
+    fn rehead(&mut self, skip: usize) {
+        let heads = |skip| self.keys.iter().map(move |key| head(key, skip)).collect();
+        (self.heads, self.second_heads) = (heads(skip), heads(skip + 8));
+        self.skip = skip;
+    }
+}
+
+impl<T: Keyed> Inner<T> {
+    /// A node over these children; `separators` lie between them and all share `skip` bytes.
+    pub(super) fn new(
+        separators: ArrayVec<Rc<[u8]>, CHILDREN_MAX>,
+        children: ArrayVec<Link<T>, CHILDREN_MAX>,
+        summaries: ArrayVec<Summary, CHILDREN_MAX>,
+        skip: usize,
+    ) -> Self {
+        Self {
+            separators: Separators::new(separators, skip),
+            children,
+            summaries,
+        }
+    }
+
+    /// Which child `key`, which lies between the node's fences, belongs under.
+    pub(super) fn route(&self, key: &[u8]) -> usize {
+        self.separators.route(key)
     }
 
     /// Updates the summary of child `at` after adding `came` and removing `gone` (either may be empty).
@@ -316,6 +402,7 @@ impl<T: Keyed> Inner<T> {
     }
 
     /// Inserts `right` after child `at`, with `separator` between them. The node must not be full.
+    #[inline(never)]
     pub(super) fn insert_after(
         &mut self,
         at: usize,
@@ -323,33 +410,19 @@ impl<T: Keyed> Inner<T> {
         right: Link<T>,
         summary: Summary,
     ) {
-        self.heads.insert(at, head(&separator, self.skip));
-        self.second_heads
-            .insert(at, head(&separator, self.skip + 8));
         self.separators.insert(at, separator);
         self.children.insert(at + 1, right);
         self.summaries.insert(at + 1, summary);
     }
 
-    /// Replaces separator `at`.
-    pub(super) fn set_separator(&mut self, at: usize, separator: Rc<[u8]>) {
-        self.heads[at] = head(&separator, self.skip);
-        self.second_heads[at] = head(&separator, self.skip + 8);
-        self.separators[at] = separator;
-    }
-
     /// Removes child `at` and separator `parted`, which is on its left or its right.
     pub(super) fn remove(&mut self, at: usize, parted: usize) -> (Link<T>, Summary) {
-        self.heads.remove(parted);
-        self.second_heads.remove(parted);
-        self.separators.remove(parted);
+        self.separators.drain(parted..parted + 1);
         (self.children.remove(at), self.summaries.remove(at))
     }
 
     /// Removes children `from..to` and the separators on their left.
     pub(super) fn drain(&mut self, from: usize, to: usize) {
-        self.heads.drain(from - 1..to - 1);
-        self.second_heads.drain(from - 1..to - 1);
         self.separators.drain(from - 1..to - 1);
         self.children.drain(from..to);
         self.summaries.drain(from..to);
@@ -357,47 +430,31 @@ impl<T: Keyed> Inner<T> {
 
     /// Moves the children from `at ≥ 1` on into a new node; the separator between the two is returned.
     pub(super) fn split_off(&mut self, at: usize) -> (Rc<[u8]>, Self) {
+        let (between, separators) = self.separators.split_off(at);
         let right = Self {
-            skip: self.skip,
-            heads: self.heads.drain(at..).collect(),
-            second_heads: self.second_heads.drain(at..).collect(),
-            separators: self.separators.drain(at..).collect(),
-            children: self.children.drain(at..).collect(),
-            summaries: self.summaries.drain(at..).collect(),
+            separators,
+            children: split_off(&mut self.children, at),
+            summaries: split_off(&mut self.summaries, at),
         };
-        self.heads.pop();
-        self.second_heads.pop();
-        let between = self
-            .separators
-            .pop()
-            .expect("a split node had two children");
         (between, right)
     }
 
     /// Appends the children of the right neighbour, with `between` as their separator.
     pub(super) fn append(&mut self, between: Rc<[u8]>, right: Self, skip: usize) {
-        self.separators.push(between);
-        self.separators.extend(right.separators);
+        self.separators.append(between, right.separators, skip);
         self.children.extend(right.children);
         self.summaries.extend(right.summaries);
-        self.rehead(skip);
     }
 
     /// Recomputes the heads to start after `skip` bytes.
     pub(super) fn set_skip(&mut self, skip: usize) {
-        if skip != self.skip {
-            self.rehead(skip);
+        if skip != self.skip() {
+            self.separators.rehead(skip);
         }
     }
 
-    fn rehead(&mut self, skip: usize) {
-        let heads = |skip| self.separators.iter().map(move |s| head(s, skip)).collect();
-        (self.heads, self.second_heads) = (heads(skip), heads(skip + 8));
-        self.skip = skip;
-    }
-
     pub(super) fn skip(&self) -> usize {
-        self.skip
+        self.separators.skip
     }
 
     pub(super) fn summary(&self) -> Summary {
@@ -425,6 +482,7 @@ impl<T: Keyed> Link<T> {
     }
 
     /// Summary of all rows in the subtree.
+    #[inline(never)]
     pub(super) fn summary(&self) -> Summary {
         match self {
             Self::Leaf(leaf) => leaf.summary(),
@@ -448,6 +506,7 @@ impl<T: Keyed> Link<T> {
         }
     }
 
+    #[inline(never)]
     pub(super) fn get(&self, key: &[u8]) -> Option<&T> {
         let mut link = self;
         loop {
@@ -535,13 +594,13 @@ impl<T: Keyed> Link<T> {
                 leaf.rows.len()
             }
             Self::Inner(inner) => {
-                assert!(inner.skip <= shared && !inner.children.is_empty());
+                assert!(inner.skip() <= shared && !inner.children.is_empty());
                 assert_eq!(inner.children.len(), inner.separators.len() + 1);
                 assert!(inner.separators.iter().all(|separator| within(separator)));
                 let heads =
                     |skip| -> Vec<u64> { inner.separators.iter().map(|s| head(s, skip)).collect() };
-                assert_eq!(heads(inner.skip), inner.heads[..]);
-                assert_eq!(heads(inner.skip + 8), inner.second_heads[..]);
+                assert_eq!(heads(inner.skip()), inner.separators.heads[..]);
+                assert_eq!(heads(inner.skip() + 8), inner.separators.second_heads[..]);
                 let summaries: Vec<Summary> = inner.children.iter().map(Link::summary).collect();
                 assert_eq!(summaries, inner.summaries[..]);
                 let leafs = inner

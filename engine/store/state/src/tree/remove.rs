@@ -22,6 +22,7 @@ impl<T: Keyed> Tree<T> {
     }
 
     /// [`Self::remove`] for a row that must exist.
+    #[inline(never)]
     pub(crate) fn remove_present(&mut self, key: &[u8]) -> T {
         self.begin_write();
         let removed = take(self.root.as_mut().expect("the row exists"), key, None, None);
@@ -125,6 +126,7 @@ pub(super) fn merge_if_thin<T: Keyed>(
 }
 
 /// Appends child `left + 1` to child `left`.
+#[inline(never)]
 fn merge<T: Keyed>(inner: &mut Inner<T>, left: usize, low: Fence<'_>, high: Fence<'_>) {
     let between = inner.separators[left].clone();
     let (right, summary) = inner.remove(left + 1, left);
@@ -150,6 +152,7 @@ pub(super) enum Edge {
 }
 
 /// Reduces the `skip` of child `at`, and of its descendants along `edge`, after that fence moved outwards.
+#[inline(never)]
 pub(super) fn widen<T: Keyed>(
     inner: &mut Inner<T>,
     at: usize,

@@ -6,6 +6,8 @@
 
 use std::rc::{Rc, Weak};
 
+use curia_collections::Outlined;
+
 use super::{
     Graveyard, Keyed, Tree,
     node::{Inner, Leaf, Link},
@@ -71,14 +73,14 @@ impl<T: Keyed> Version<T> {
 /// The former versions of a tree that views may hold, oldest first.
 #[derive(Debug)]
 pub(super) struct Versions<T> {
-    noted: Vec<Version<T>>,
+    noted: Outlined<Vec<Version<T>>>,
     written: Written,
 }
 
 impl<T: Keyed> Versions<T> {
     pub(super) fn new() -> Self {
         Self {
-            noted: Vec::new(),
+            noted: Outlined::default(),
             written: Written::default(),
         }
     }
@@ -142,6 +144,7 @@ impl<T: Keyed> Tree<T> {
     }
 
     #[cold]
+    #[inline(never)]
     fn push_version(&mut self) {
         let Some(root) = &self.root else { return };
         let version = Version {
@@ -154,7 +157,7 @@ impl<T: Keyed> Tree<T> {
                 .fold(0, u64::max),
             before: self.versions.written,
         };
-        let noted = &mut self.versions.noted;
+        let noted = &mut *self.versions.noted;
         if noted.len() == noted.capacity() {
             noted.retain(|it| it.is_held(&self.graveyard));
             noted.reserve(noted.len());

@@ -77,6 +77,7 @@ impl<T: Keyed> View<T> {
     }
 
     /// The rows whose keys start with `prefix`, in key order.
+    #[inline(never)]
     pub fn prefix(&self, prefix: &[u8]) -> Cursor<T> {
         self.range(prefix, prefix_successor(prefix))
     }
@@ -156,6 +157,7 @@ impl<T: Keyed> View<T> {
     }
 
     /// The number of rows in a range. Unlike [`Self::range_size`], it reads no row beyond those that a search needs.
+    #[inline(never)]
     pub fn count_range(&self, from: &[u8], end: Option<&[u8]>) -> usize {
         if end.is_some_and(|end| end <= from) {
             return 0;
@@ -221,6 +223,7 @@ pub struct Cursor<T: Keyed> {
 
 impl<T: Keyed> Cursor<T> {
     /// Moves before the first row whose key is at least `key`, forwards or backwards.
+    #[inline(never)]
     pub fn seek(&mut self, key: &[u8]) {
         self.path.clear();
         self.done = self.view.root.is_none();
@@ -241,6 +244,7 @@ impl<T: Keyed> Cursor<T> {
 
     /// The next rows, at most `max` and at most the rest of a leaf; empty only at the end (or for a `max` of
     /// 0). The cursor moves past them.
+    #[inline(never)]
     pub fn take(&mut self, max: usize) -> &[T] {
         if self.done || max == 0 {
             return &[];

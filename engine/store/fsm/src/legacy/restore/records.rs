@@ -111,9 +111,8 @@ where
         txn.remove::<D>(key);
     }
     for (key, row) in wanted {
-        let mut record = T::clone(&row);
         let created = gone.get(&key).copied().unwrap_or(index.0);
-        record.set_indexes(created, index.0);
+        let record = row.with_indexes(created, index.0);
         txn.put_record::<D, _>(record).map_err(|error| {
             RestoreError::Rows(format!("{:?} of table '{}': {error}", row.shown(), D::NAME))
         })?;

@@ -203,8 +203,7 @@ impl Loader<'_> {
             return Err(named("it occurs twice".to_owned()));
         }
         // The record must fit with any indexes, because a write to the live row changes them.
-        let mut longest = T::clone(&given);
-        longest.set_indexes(u64::MAX, u64::MAX);
+        let mut longest = given.with_indexes(u64::MAX, u64::MAX);
         longest.restart_ttl();
         RecordRow::new(longest).map_err(|error| named(error.to_string()))?;
         let live = D::of(self.live).get(given.key());

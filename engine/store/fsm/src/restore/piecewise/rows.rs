@@ -51,8 +51,7 @@ impl Progress {
             Some(live) => (live.create_index(), self.index),
             None => (self.index, self.index),
         };
-        let mut record = wanted.clone();
-        record.set_indexes(create, modify);
+        let mut record = wanted.with_indexes(create, modify);
         record.restart_ttl();
         RecordRow::new(record).map_err(RestoreError::from)
     }
