@@ -51,9 +51,14 @@ pub(super) async fn read_document<G: Cluster, T: serde::de::DeserializeOwned>(
     };
     let answer = gateway.read(query).await?;
     match answer.body {
-        AnswerBody::Document(text) => serde_json::from_slice(&text.whole().await?)
-            .map(|document| (answer.index, document, answer.last_contact_ms))
-            .map_err(|error| internal(format!("internal error: {error}"))),
+        AnswerBody::Document(text) => parse(&text.whole().await?)
+            .map(|document| (answer.index, document, answer.last_contact_ms)),
         _ => Err(internal("internal error: no document for a question")),
     }
+}
+
+/// Parses an answer of the state store. It is never inlined, so that all gateways share each type's decoder.
+#[inline(never)]
+pub(super) fn parse<'a, T: serde::Deserialize<'a>>(document: &'a [u8]) -> Result<T, Failure> {
+    serde_json::from_slice(document).map_err(|error| internal(format!("internal error: {error}")))
 }

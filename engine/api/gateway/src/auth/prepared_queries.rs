@@ -20,6 +20,7 @@ use wire::Failure;
 use super::{
     filter::{AclFilter, Rule},
     internal,
+    own_reads::parse,
     principal::Principal,
     resolver::AclResolver,
 };
@@ -42,12 +43,8 @@ struct Kind {
 
 /// The name that ACL rules are matched against, if the query has one.
 fn name_of(query: &RawValue) -> Result<Option<String>, Failure> {
-    let Named { name, template } = read(query.get().as_bytes())?;
+    let Named { name, template } = parse(query.get().as_bytes())?;
     Ok((!name.is_empty() || !template.kind.is_empty()).then_some(name))
-}
-
-fn read<'a, T: Deserialize<'a>>(document: &'a [u8]) -> Result<T, Failure> {
-    serde_json::from_slice(document).map_err(|error| internal(format!("internal error: {error}")))
 }
 
 /// Whether secrets are hidden from the caller.
@@ -57,7 +54,7 @@ pub fn hides_secrets(principal: &Principal) -> bool {
 
 /// Authorizes reading a query by id. The document is a list with the query, or `null`.
 pub fn must_see(principal: &Principal, document: &[u8]) -> Result<(), Failure> {
-    let found: Option<[&RawValue; 1]> = read(document)?;
+    let found: Option<[&RawValue; 1]> = parse(document)?;
     let Some([query]) = found else {
         return Ok(());
     };
@@ -71,7 +68,7 @@ pub fn must_see(principal: &Principal, document: &[u8]) -> Result<(), Failure> {
 
 /// The query that a name resolved to, if any. `Err` if its template cannot be rendered for that name.
 pub fn found(document: &[u8]) -> Result<Option<&RawValue>, Failure> {
-    let explained: Option<Explained<'_>> = read(document)?;
+    let explained: Option<Explained<'_>> = parse(document)?;
     let Some(Explained { failed, query }) = explained else {
         return Ok(None);
     };
@@ -202,6 +199,6 @@ pub struct ExecutedParts<'a> {
 impl<'a> ExecutedParts<'a> {
     /// Parses a result.
     pub fn of(executed: &'a [u8]) -> Result<Self, Failure> {
-        read(executed)
+        parse(executed)
     }
 }

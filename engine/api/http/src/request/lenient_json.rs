@@ -4,6 +4,8 @@
 //! The keys of maps are left unchanged. A struct that is read here needs `#[serde(default)]`.
 //!
 //! Unlike Go, it refuses an unknown field that is a near miss of an absent one.
+//!
+//! The generic methods are compiled for each type that is read, so they leave their work to functions that are not.
 
 use std::{borrow::Cow, fmt, vec};
 
@@ -11,12 +13,12 @@ use curia_definitions::fields::check_spelling;
 use serde::{
     Deserialize, Deserializer,
     de::{
-        DeserializeSeed, Error as _, IntoDeserializer, MapAccess, SeqAccess, Visitor,
+        DeserializeSeed, Error as _, Expected, IntoDeserializer, MapAccess, SeqAccess, Visitor,
         value::SeqDeserializer,
     },
     forward_to_deserialize_any,
 };
-use serde_json::{Error, Map, Value, de::StrRead, value::RawValue};
+use serde_json::{Error, Value, de::StrRead, value::RawValue};
 
 use crate::error::HttpError;
 
@@ -25,12 +27,16 @@ const USUAL_MEMBERS: usize = 16;
 
 /// Reads a document. An error names the fields that lead to the wrong value.
 pub(crate) fn from_slice<'de, T: Deserialize<'de>>(json: &'de [u8]) -> Result<T, Error> {
+    T::deserialize(validated(json)?)
+}
+
+fn validated(json: &[u8]) -> Result<Lenient<'_>, Error> {
     // Raw values have no limit on nesting, and parts that are stored must be readable again.
     if serde_json::from_slice::<Readable>(json).is_err() {
         serde_json::from_slice::<Value>(json)?;
     }
     let text = str::from_utf8(json).map_err(Error::custom)?;
-    T::deserialize(Lenient(text.trim_ascii()))
+    Ok(Lenient(text.trim_ascii()))
 }
 
 /// Refuses near misses of `fields`, in a document that is read without a struct.
@@ -113,10 +119,78 @@ impl<'de> Lenient<'de> {
             false => serde_json::from_str(self.0),
         }
     }
+
+    /// The items of a list.
+    #[inline(never)]
+    fn items(&self, expected: &dyn Expected) -> Result<Vec<&'de RawValue>, Error> {
+        if self.0.starts_with('[') {
+            Vec::deserialize(&mut self.parser())
+        } else {
+            self.null(expected).map(|()| Vec::new())
+        }
+    }
+
+    /// The members of an object.
+    #[inline(never)]
+    fn members(&self, expected: &dyn Expected) -> Result<Vec<Member<'de>>, Error> {
+        if self.0.starts_with('{') {
+            self.parser().deserialize_map(InOrder)
+        } else {
+            self.null(expected).map(|()| Vec::new())
+        }
+    }
+
+    /// Refuses any value but `null`.
+    fn null(&self, expected: &dyn Expected) -> Result<(), Error> {
+        self.or(Value::Null)?.deserialize_any(Null(expected))
+    }
+
+    /// The members of a struct, those of its `fields` first, and the error of a misspelt one.
+    #[inline(never)]
+    fn fields(
+        &self,
+        fields: &'static [&'static str],
+        expected: &dyn Expected,
+    ) -> Result<(Members<'de>, Option<Error>), Error> {
+        let mut known = Vec::<Member<'de>>::with_capacity(fields.len());
+        let mut unknown = Vec::new();
+        for mut member in self.members(expected)? {
+            let mut fields = fields.iter().copied();
+            member.field = fields.find(|field| field.eq_ignore_ascii_case(&member.name));
+            let earlier = known.iter().position(|other| other.field == member.field);
+            match (member.field, earlier) {
+                (Some(_), None) => known.push(member),
+                _ if member.value.is_null() => {}
+                (Some(_), Some(at)) => known[at] = member,
+                (None, _) => unknown.push(member),
+            }
+        }
+        let is_absent = |field: &&str| known.iter().all(|member| member.field != Some(*field));
+        let absent = fields.iter().copied().filter(is_absent);
+        let spelling = check_spelling(unknown.iter().map(|member| &*member.name), absent);
+        known.append(&mut unknown);
+        Ok((Members::new(known), spelling.err().map(Error::custom)))
+    }
+}
+
+/// Accepts only `null`. Its errors name another expected type.
+struct Null<'a>(&'a dyn Expected);
+
+impl Visitor<'_> for Null<'_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Expected::fmt(self.0, formatter)
+    }
+
+    fn visit_unit<E>(self) -> Result<(), E> {
+        Ok(())
+    }
 }
 
 macro_rules! scalars {
     ($($method:ident => $zero:expr,)*) => {$(
+        #[inline(never)]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             self.or($zero)?.$method(visitor)
         }
@@ -140,6 +214,7 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
         i8 i16 i32 u8 u16 f32 char bytes byte_buf unit unit_struct tuple tuple_struct enum identifier
     }
 
+    #[inline(never)]
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.0.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
             Some(text) if !text.contains('\\') => visitor.visit_str(text),
@@ -167,51 +242,30 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
         self.parser().deserialize_newtype_struct(name, visitor)
     }
 
+    #[inline(never)]
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if !self.0.starts_with('[') {
-            return self.or(Vec::<Value>::new())?.deserialize_seq(visitor);
-        }
-        let items = Vec::<&RawValue>::deserialize(&mut self.parser())?;
+        let items = self.items(&visitor)?;
         let items = items.into_iter().map(|item| Lenient(item.get()));
         visitor.visit_seq(SeqDeserializer::new(items))
     }
 
+    #[inline(never)]
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if !self.0.starts_with('{') {
-            return self.or(Map::new())?.deserialize_map(visitor);
-        }
-        visitor.visit_map(Members::new(self.parser().deserialize_map(InOrder)?))
+        let members = self.members(&visitor)?;
+        visitor.visit_map(Members::new(members))
     }
 
+    #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if !self.0.starts_with('{') {
-            return self.deserialize_map(visitor);
-        }
-        let (mut known, mut unknown) =
-            (Vec::<Member<'de>>::with_capacity(fields.len()), Vec::new());
-        for mut member in self.parser().deserialize_map(InOrder)? {
-            let mut fields = fields.iter().copied();
-            member.field = fields.find(|field| field.eq_ignore_ascii_case(&member.name));
-            let earlier = known.iter().position(|other| other.field == member.field);
-            match (member.field, earlier) {
-                (Some(_), None) => known.push(member),
-                _ if member.value.is_null() => {}
-                (Some(_), Some(at)) => known[at] = member,
-                (None, _) => unknown.push(member),
-            }
-        }
-        let is_absent = |field: &&str| known.iter().all(|member| member.field != Some(*field));
-        let absent = fields.iter().copied().filter(is_absent);
-        let spelling = check_spelling(unknown.iter().map(|member| &*member.name), absent);
-        known.append(&mut unknown);
+        let (members, misspelt) = self.fields(fields, &visitor)?;
         // A struct that refuses all unknown fields does so first, in Consul's words.
-        let value = visitor.visit_map(Members::new(known))?;
-        spelling.map(|()| value).map_err(Error::custom)
+        let value = visitor.visit_map(members)?;
+        misspelt.map_or(Ok(value), Err)
     }
 }
 
@@ -269,6 +323,14 @@ impl<'de> Members<'de> {
             current: None,
         }
     }
+
+    /// Moves to the next member, and returns its key.
+    #[inline(never)]
+    fn advance(&mut self) -> Option<&str> {
+        self.current = self.rest.next();
+        let member = self.current.as_ref()?;
+        Some(member.field.unwrap_or(&member.name))
+    }
 }
 
 impl<'de> MapAccess<'de> for Members<'de> {
@@ -278,19 +340,24 @@ impl<'de> MapAccess<'de> for Members<'de> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, Error> {
-        self.current = self.rest.next();
-        let Some(member) = &self.current else {
+        let Some(name) = self.advance() else {
             return Ok(None);
         };
-        let name: &str = member.field.unwrap_or(&member.name);
         seed.deserialize(name.into_deserializer()).map(Some)
     }
 
+    #[inline(never)]
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
         let Member { name, value, .. } = self.current.take().expect("a key precedes its value");
         seed.deserialize(value)
-            .map_err(|error| Error::custom(format!("{name}: {error}")))
+            .map_err(|error| in_member(&name, error))
     }
+}
+
+#[cold]
+#[inline(never)]
+fn in_member(name: &str, error: Error) -> Error {
+    Error::custom(format!("{name}: {error}"))
 }
 
 #[cfg(test)]
@@ -385,7 +452,11 @@ mod tests {
                 r#"{"Inner": [{"Port": 80.0}]}"#,
                 "Inner: Port: invalid type",
             ),
-            ("[]", "invalid type: sequence"),
+            ("[]", "invalid type: sequence, expected struct Body"),
+            (
+                r#"{"Meta": 1.5}"#,
+                "Meta: invalid type: floating point `1.5`, expected a map",
+            ),
             ("{} {}", "trailing characters"),
         ] {
             let error = read(text).unwrap_err();

@@ -98,6 +98,7 @@ fn internal(why: impl ToString) -> Failure {
 }
 
 /// Parses JSON that another server has sent.
+#[inline(never)]
 pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(json).map_err(|error| {
         internal(format!(
