@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use curia_fsm::acl::mode::ModeRecord;
-use curia_state::AclMode;
+use curia_fsm::{acl::mode::ModeRecord, records::packed};
+use curia_state::{AclMode, msgpack};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_bytes::ByteBuf;
 use wire::{Frame, FrameKind, Hello, PeerSet, RequestId, ShardId, WireError};
@@ -339,15 +339,14 @@ fn decode_peer_set(bytes: &ByteBuf) -> Option<PeerSet> {
 }
 
 pub(crate) fn pack(message: &impl Serialize) -> Bytes {
-    let packed = rmp_serde::to_vec_named(message);
-    packed.expect("a message is plain data").into()
+    packed(message).into()
 }
 
 pub(crate) fn unpack<T: DeserializeOwned>(
     what: &'static str,
     bytes: &[u8],
 ) -> Result<T, WireError> {
-    rmp_serde::from_slice(bytes).map_err(|error| WireError::Malformed {
+    msgpack::decode(bytes).map_err(|error| WireError::Malformed {
         what,
         why: error.to_string(),
     })

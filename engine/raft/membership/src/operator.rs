@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 
 use bytes::Bytes;
 use curia_fsm::records::packed;
-use curia_state::AclMode;
+use curia_state::{AclMode, msgpack};
 use serde::{Deserialize, Serialize};
 
 use crate::survey::Topic;
@@ -50,7 +50,7 @@ pub enum Operation {
 /// Bytes that are no operation of this build.
 #[derive(Debug, thiserror::Error)]
 #[error("unknown operation: {0}")]
-pub struct UnknownOperation(rmp_serde::decode::Error);
+pub struct UnknownOperation(msgpack::DecodeError);
 
 impl Operation {
     /// Encodes the operation.
@@ -60,7 +60,7 @@ impl Operation {
 
     /// Decodes an operation.
     pub fn decode(bytes: &[u8]) -> Result<Self, UnknownOperation> {
-        rmp_serde::from_slice(bytes).map_err(UnknownOperation)
+        msgpack::decode(bytes).map_err(UnknownOperation)
     }
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use curia_state::{
     Txn,
     canonical::{self, Canonical},
+    msgpack,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use wire::{Command, Index, RecordCommand, RecordKind, WireError};
@@ -173,6 +174,7 @@ impl RecordOp {
 }
 
 /// Encodes a value as MessagePack with field names. Panics if the value cannot be serialized.
+#[inline(never)]
 pub fn packed(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(SHORT_BODY_BYTES);
     rmp_serde::encode::write_named(&mut bytes, value)
@@ -201,8 +203,7 @@ fn canonical_body<T: Canonical + DeserializeOwned>(
 
 #[inline(never)]
 pub(crate) fn body<T: DeserializeOwned>(command: &RecordCommand<'_>) -> Result<T, WireError> {
-    rmp_serde::from_slice(command.body)
-        .map_err(|error| malformed(format!("{:?}: {error}", command.kind)))
+    msgpack::decode(command.body).map_err(|error| malformed(format!("{:?}: {error}", command.kind)))
 }
 
 pub(crate) fn malformed(why: String) -> WireError {

@@ -22,7 +22,7 @@ use curia_fsm::{
     txn_catalog::{MixedTxn, read_only},
 };
 use curia_state::{
-    Tables,
+    Tables, msgpack,
     schema::{AutopilotConfigs, Checks, Kvs, Nodes, Services},
     table::TableDef,
 };
@@ -103,7 +103,7 @@ impl RecordQuery {
             what: "question",
             why,
         };
-        match rmp_serde::from_slice(bytes).map_err(|error| malformed(error.to_string()))? {
+        match msgpack::decode(bytes).map_err(|error| malformed(error.to_string()))? {
             Self::Txn(ops) if !ops.reads_only() => Err(malformed(
                 "a transaction that writes cannot be sent as a query".to_owned(),
             )),

@@ -1,7 +1,7 @@
 //! Any query on records, as one decoded type.
 
 use bytes::Bytes;
-use curia_state::{Tables, table::TableDef};
+use curia_state::{Tables, msgpack, table::TableDef};
 use wire::{Index, WireError};
 
 use crate::{
@@ -60,14 +60,14 @@ impl ShardQuery {
                 return Ok(Self::Position(PositionQuery { prefix }));
             }
             QueryFamily::Renewable => return RenewableQuery::decode(body).map(Self::Renewable),
-            QueryFamily::Outbox => rmp_serde::from_slice(body).map(Self::Outbox),
-            QueryFamily::Login => rmp_serde::from_slice(body).map(Self::Login),
-            QueryFamily::Inventory => rmp_serde::from_slice(body).map(Self::Inventory),
-            QueryFamily::Migration => rmp_serde::from_slice(body).map(Self::Migration),
-            QueryFamily::Endpoints => rmp_serde::from_slice(body).map(Self::Endpoints),
-            QueryFamily::Batch => rmp_serde::from_slice(body).map(Self::Batch),
-            QueryFamily::Keys => rmp_serde::from_slice(body).map(Self::Keys),
-            QueryFamily::Wan => rmp_serde::from_slice(body).map(Self::Wan),
+            QueryFamily::Outbox => msgpack::decode(body).map(Self::Outbox),
+            QueryFamily::Login => msgpack::decode(body).map(Self::Login),
+            QueryFamily::Inventory => msgpack::decode(body).map(Self::Inventory),
+            QueryFamily::Migration => msgpack::decode(body).map(Self::Migration),
+            QueryFamily::Endpoints => msgpack::decode(body).map(Self::Endpoints),
+            QueryFamily::Batch => msgpack::decode(body).map(Self::Batch),
+            QueryFamily::Keys => msgpack::decode(body).map(Self::Keys),
+            QueryFamily::Wan => msgpack::decode(body).map(Self::Wan),
         };
         query.map_err(|error| WireError::Malformed {
             what: "question",

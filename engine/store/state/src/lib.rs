@@ -23,6 +23,7 @@ mod kv_query;
 pub mod locality;
 mod memory;
 pub mod metadata;
+pub mod msgpack;
 pub mod point;
 pub mod prefetch;
 pub mod records;

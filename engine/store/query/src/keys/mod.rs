@@ -7,7 +7,7 @@ pub mod usage;
 
 use curia_fsm::records::packed;
 use curia_state::{
-    Tables,
+    Tables, msgpack,
     schema::{Kvs, Tombstones},
     table::TableDef,
 };
@@ -43,5 +43,5 @@ impl KeysQuery {
 
 /// Decodes the result of a [`KeysQuery`].
 pub fn parse<T: DeserializeOwned>(document: &[u8]) -> Option<T> {
-    rmp_serde::from_slice(document).ok()
+    msgpack::decode(document).ok()
 }

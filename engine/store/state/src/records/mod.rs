@@ -55,6 +55,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     index::Key,
     memory::block_bytes,
+    msgpack,
     prefetch::{RC_HEADER_BYTES, prefetch},
     row::{Row, RowError},
     tree::Keyed,
@@ -261,7 +262,7 @@ impl<T: Record> Row for RecordRow<T> {
 
     #[inline(never)]
     fn decode(bytes: &[u8]) -> Result<Self, RowError> {
-        let record: T = rmp_serde::from_slice(bytes)
+        let record: T = msgpack::decode(bytes)
             .map_err(|_| RowError("not MessagePack of this table's fields"))?;
         let mut canonical = Vec::with_capacity(bytes.len());
         let row = Self::encoded(record, &mut canonical)

@@ -29,7 +29,7 @@ mod switch;
 mod tests;
 
 use bytes::Bytes;
-use curia_state::{Store, Tables, Txn, schema::RestorePieces};
+use curia_state::{Store, Tables, Txn, msgpack, schema::RestorePieces};
 pub(crate) use follow::follow;
 pub use lock_rows::{stage_foreign, stage_session};
 use serde::{Deserialize, Serialize};
@@ -114,7 +114,7 @@ struct Progress {
 impl Progress {
     fn of(live: &Tables) -> Option<Self> {
         let row = live.restore_pieces.get(&0u64.to_be_bytes())?;
-        rmp_serde::from_slice(&row.bytes).ok()
+        msgpack::decode(&row.bytes).ok()
     }
 
     fn save(&self, live: &mut Txn<'_>) {
