@@ -8,7 +8,8 @@ use std::{
 
 use crate::{
     baseline::{Figures, INSTRUCTIONS, figure},
-    counters::{Counter, Measured, STARTS_INSTRUMENTATION, TOGGLES},
+    counters::{Counter, Measured, TOGGLES},
+    instrumentation,
 };
 
 /// Keeps glibc's `memcpy` and `memset` in their vector loops at every size. Above thresholds that differ
@@ -45,7 +46,7 @@ pub fn run(name: &str) -> Result<Figures, String> {
     let profile = profile_path(&program, name);
     let output = command()
         .arg("--collect-atstart=no")
-        .args(STARTS_INSTRUMENTATION.then_some("--instr-atstart=no"))
+        .args(instrumentation::DEFERRED)
         .args(TOGGLES.map(|symbol| format!("--toggle-collect={symbol}")))
         .arg(format!("--callgrind-out-file={}", profile.display()))
         .arg(&program)

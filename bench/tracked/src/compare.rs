@@ -95,7 +95,7 @@ impl Comparison {
             ""
         };
         self.rows.push(format!(
-            "{benchmark:<22} {figure:<16} {before:>10} {now:>10} {percent:>+8.2} %{remark}"
+            "{benchmark:<26} {figure:<16} {before:>10} {now:>10} {percent:>+8.2} %{remark}"
         ));
     }
 
@@ -110,7 +110,7 @@ impl Comparison {
 
     /// The table alone.
     pub fn table(&self) -> String {
-        let head = "benchmark              per operation      baseline        now     change";
+        let head = "benchmark                  per operation      baseline        now     change";
         format!("{head}\n{}\n", self.rows.join("\n"))
     }
 }

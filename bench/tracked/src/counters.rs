@@ -11,6 +11,8 @@ use std::{
     hint::black_box,
 };
 
+use crate::instrumentation;
+
 /// The symbols for callgrind's `--toggle-collect`.
 pub const TOGGLES: [&str; 2] = ["tracked_collect", "tracked_exclude"];
 
@@ -80,28 +82,10 @@ thread_local! {
 /// measures once.
 pub fn measure(operations: u64, mut work: impl FnMut()) -> Measured {
     COUNTS.with(|counts| counts.iter().for_each(|count| count.set(0)));
-    start_instrumentation();
+    instrumentation::start();
     tracked_collect(black_box(&mut work));
     let counts = COUNTS.with(|counts| counts.each_ref().map(Cell::get));
     (operations, counts)
-}
-
-/// Whether [`measure`] starts callgrind's instrumentation, so that the preparation runs faster without it.
-pub const STARTS_INSTRUMENTATION: bool = cfg!(target_arch = "x86_64");
-
-/// The client request `CALLGRIND_START_INSTRUMENTATION` of valgrind's `callgrind.h`.
-fn start_instrumentation() {
-    #[cfg(target_arch = "x86_64")]
-    // SAFETY: the rotations add up to 128 bits, so a real CPU changes only its flags. Valgrind
-    // recognises the sequence, reads the request's six words, and writes `rdx`.
-    unsafe {
-        let request: [u64; 6] = [0x4354_0004, 0, 0, 0, 0, 0];
-        std::arch::asm!(
-            "rol rdi, 3; rol rdi, 13; rol rdi, 61; rol rdi, 51; xchg rbx, rbx",
-            in("rax") request.as_ptr(),
-            inout("rdx") 0u64 => _,
-        );
-    }
 }
 
 /// Runs `work` without counting its instructions, allocations and copies.

@@ -6,45 +6,69 @@
 mod baseline;
 mod callgrind;
 mod compare;
+#[expect(dead_code, reason = "the preloaded library uses the rest")]
+mod control;
 mod counters;
 mod disk;
+mod instrumentation;
 mod seeds;
 mod server;
 mod workloads;
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::{collections::BTreeMap, env, path::PathBuf, process::ExitCode};
 
-use baseline::Run;
+use baseline::{Figures, Run};
 use compare::Comparison;
 use counters::Counter;
 
-const USAGE: &str = "usage: scripts/track [--update]
+const USAGE: &str = "usage: scripts/track [--update | --print PREFIX]
 
 Compares the tracked figures with perf-reports/baseline.json; --update replaces that file.
+--print only prints those of the benchmarks with this prefix, as JSON. With it, $CURIA may name another executable.
 Exit status: 0 passed, 1 a figure is worse or missing, 2 error, 3 another compiler or target.";
 
-fn run_all() -> Result<Run, String> {
+/// Runs the benchmarks with this prefix. Without `curia`, those of a real server use the one beside this program.
+fn measure(prefix: &str, curia: Option<PathBuf>) -> Result<BTreeMap<String, Figures>, String> {
     let mut benchmarks = BTreeMap::new();
-    for (number, (name, _)) in (1..).zip(workloads::ALL) {
-        eprintln!("[{number}/{}] {name}", workloads::ALL.len());
-        benchmarks.insert((*name).to_owned(), callgrind::run(name)?);
+    for (name, _) in workloads::ALL {
+        if name.starts_with(prefix) {
+            eprintln!("{name}");
+            benchmarks.insert((*name).to_owned(), callgrind::run(name)?);
+        }
     }
     for (name, benchmark) in workloads::AMPLIFICATION {
-        eprintln!("{name}");
-        let figure = baseline::figure(Counter::DiskBytes.name(), benchmark());
-        benchmarks.insert((*name).to_owned(), [figure].into());
+        if name.starts_with(prefix) {
+            eprintln!("{name}");
+            let figure = baseline::figure(Counter::DiskBytes.name(), benchmark());
+            benchmarks.insert((*name).to_owned(), [figure].into());
+        }
     }
-    for (name, benchmark) in server::ALL {
-        eprintln!("{name}");
-        let instructions = benchmark(name).map_err(|error| format!("{name}: {error}"))?;
+    for (name, instructions) in server::run(prefix, curia.as_deref())? {
         let figure = baseline::figure(baseline::INSTRUCTIONS, instructions);
-        benchmarks.insert((*name).to_owned(), [figure].into());
+        benchmarks.insert(name, [figure].into());
     }
+    Ok(benchmarks)
+}
+
+fn run_all() -> Result<Run, String> {
     Ok(Run {
         compiler: env!("TRACKED_COMPILER").to_owned(),
         target: env!("TRACKED_TARGET").to_owned(),
-        benchmarks,
+        benchmarks: measure("", None)?,
     })
+}
+
+fn print(prefix: &str) -> Result<ExitCode, String> {
+    let benchmarks = measure(prefix, env::var_os("CURIA").map(PathBuf::from))?;
+    if benchmarks.is_empty() {
+        let path = baseline::PATH;
+        return Err(format!(
+            "no benchmark begins with {prefix}; {path} has their names"
+        ));
+    }
+    let text = serde_json::to_string_pretty(&benchmarks).expect("plain data");
+    println!("{text}");
+    Ok(ExitCode::SUCCESS)
 }
 
 fn check() -> Result<ExitCode, String> {
@@ -67,21 +91,8 @@ fn update() -> Result<ExitCode, String> {
 
 /// Runs one benchmark in this process and prints its counts, for [`callgrind::run`].
 fn run_one(name: &str) -> Result<ExitCode, String> {
-    if let Some((_, benchmark)) = workloads::AMPLIFICATION.iter().find(|it| it.0 == name) {
-        println!("{}", benchmark());
-        return Ok(ExitCode::SUCCESS);
-    }
-    if let Some((_, benchmark)) = server::ALL.iter().find(|(known, _)| *known == name) {
-        println!("{}", benchmark(name)?);
-        return Ok(ExitCode::SUCCESS);
-    }
-    let Some((_, benchmark)) = workloads::ALL.iter().find(|(known, _)| *known == name) else {
-        let mut names: Vec<_> = workloads::ALL.iter().map(|(name, _)| *name).collect();
-        names.extend(workloads::AMPLIFICATION.iter().map(|(name, _)| *name));
-        names.extend(server::ALL.iter().map(|(name, _)| *name));
-        let names = names.join(", ");
-        return Err(format!("there is no benchmark {name}; choose from {names}"));
-    };
+    let found = workloads::ALL.iter().find(|(known, _)| *known == name);
+    let (_, benchmark) = found.ok_or(format!("{name} is no benchmark of the sans-io core"))?;
     let counts = serde_json::to_string(&benchmark()).expect("numbers");
     println!("{counts}");
     Ok(ExitCode::SUCCESS)
@@ -89,10 +100,11 @@ fn run_one(name: &str) -> Result<ExitCode, String> {
 
 fn main() -> ExitCode {
     seeds::fix();
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<String> = env::args().skip(1).collect();
     let result = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => check(),
         ["--update"] => update(),
+        ["--print", prefix] => print(prefix),
         ["--run", name] => run_one(name),
         ["--help" | "-h"] => {
             println!("{USAGE}");

@@ -1,98 +1,140 @@
-//! A library for `LD_PRELOAD` that lets a benchmark stop the clocks of the server that it measures.
+//! A library for `LD_PRELOAD` that makes the work of a process independent of the host.
 //!
-//! A server runs timers, updates its status and divides its work by time. Under callgrind, the counts would therefore depend
-//! on the host's speed. The clocks stand still while the first byte of the file `$STOPPED_CLOCK_FILE` is not 0.
-//! `CLOCK_MONOTONIC` stops only for the main thread, which is the executor: other threads sleep until an absolute time, and
-//! would spin. The date goes on.
+//! A server runs timers and divides its work by time, its batches depend on which thread comes first, and its number of
+//! executors on the machine. So these functions replace those of the C library. The monotonic clocks show the time that the
+//! benchmark sets, a wait ends only in a *step* that the benchmark begins, and the machine has eight processors. The date
+//! goes on.
+
+pub mod control;
+pub mod instrumentation;
 
 use std::{
     env,
-    fs::File,
-    os::fd::AsRawFd,
+    ffi::CStr,
+    hint::black_box,
     ptr,
-    sync::{
-        LazyLock,
-        atomic::{AtomicI64, AtomicU8, Ordering::Relaxed},
-    },
+    sync::{LazyLock, atomic::Ordering::SeqCst},
 };
 
-use libc::{c_int, clockid_t, epoll_event, timespec};
+use control::{Control, Threads};
+use libc::{c_char, c_int, clockid_t, cpu_set_t, epoll_event, iovec, off_t, pid_t, timespec};
 
-const NS_PER_SECOND: i64 = 1_000_000_000;
+const NS_PER_SECOND: u64 = 1_000_000_000;
+const PROCESSORS: usize = 8;
 
-/// The first byte of the file; `None` in a process without one.
-static IS_STOPPED: LazyLock<Option<&AtomicU8>> = LazyLock::new(|| {
-    let file = File::open(env::var_os("STOPPED_CLOCK_FILE")?).ok()?;
-    let fd = file.as_raw_fd();
-    // SAFETY: the kernel chooses the address of a new mapping.
-    let at = unsafe { libc::mmap(ptr::null_mut(), 1, libc::PROT_READ, libc::MAP_SHARED, fd, 0) };
-    // SAFETY: the mapping is never removed, and a relaxed load of one byte needs no permission to write.
-    (at != libc::MAP_FAILED).then(|| unsafe { AtomicU8::from_ptr(at.cast()) })
+static CONTROL: LazyLock<&Control> = LazyLock::new(|| {
+    let path = env::var_os(control::FILE_VARIABLE).expect("the benchmark sets the variable");
+    Control::map(path.as_ref()).expect("the benchmark has made the file")
 });
 
-/// The last reading of `CLOCK_BOOTTIME`, ns.
-static BOOTTIME_NS: AtomicI64 = AtomicI64::new(0);
+/// Waits for a step in which `fd` is readable, or this much time has passed. A negative `fd` is never readable.
+fn wait(fd: c_int, timeout_ns: u64) {
+    let mut deadline_ns = None;
+    while !stopped_clock_step(fd, timeout_ns, &mut deadline_ns) {}
+}
 
-/// The main thread's last reading of `CLOCK_MONOTONIC`, ns.
-static MONOTONIC_NS: AtomicI64 = AtomicI64::new(0);
-
-thread_local! {
+/// Awaits one step of [`wait`], and returns whether that ends. Callgrind leaves this function out of its counts.
+#[unsafe(no_mangle)]
+#[inline(never)]
+fn stopped_clock_step(fd: c_int, timeout_ns: u64, deadline_ns: &mut Option<u64>) -> bool {
+    let now_ns = || CONTROL.now_ns.load(SeqCst);
+    let deadline_ns = *deadline_ns.get_or_insert(now_ns().saturating_add(timeout_ns));
     // SAFETY: neither call has a precondition.
-    static IS_MAIN_THREAD: bool = unsafe { libc::gettid() == libc::getpid() };
-    /// The last reading of this thread's CPU time, ns.
-    static THREAD_CPU_NS: AtomicI64 = const { AtomicI64::new(0) };
-}
-
-/// Replaces the C library's function.
-///
-/// # Safety
-/// `time` must be valid for reads and writes.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
-    // SAFETY: the caller passes a valid pointer.
-    let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
-    // SAFETY: likewise.
-    let time = unsafe { &mut *time };
-    match clock {
-        libc::CLOCK_BOOTTIME => record_or_replace(time, &BOOTTIME_NS),
-        libc::CLOCK_MONOTONIC if is_main_thread() => record_or_replace(time, &MONOTONIC_NS),
-        libc::CLOCK_THREAD_CPUTIME_ID => THREAD_CPU_NS.with(|last| record_or_replace(time, last)),
-        _ => {}
+    if unsafe { libc::gettid() != libc::getpid() } {
+        CONTROL.await_step(Threads::Others);
+    } else {
+        CONTROL.await_step(Threads::Main);
+        if CONTROL.wants_profile.swap(false, SeqCst) {
+            instrumentation::start();
+            stopped_clock_mark();
+            return false;
+        }
     }
-    result as c_int
+    let mut polled = libc::pollfd {
+        fd,
+        events: libc::POLLIN,
+        revents: 0,
+    };
+    // SAFETY: the pointer is to one entry.
+    let is_over = now_ns() >= deadline_ns || unsafe { libc::poll(&raw mut polled, 1, 0) } > 0;
+    CONTROL.has_worked.fetch_or(is_over, SeqCst);
+    is_over
 }
 
-/// Replaces the C library's function. A timeout does not pass while the clock stands still.
-///
-/// # Safety
-/// `events` must be valid for writes of `count` events.
+/// Callgrind writes a profile at each call.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn epoll_wait(
+#[inline(never)]
+fn stopped_clock_mark() {
+    black_box(());
+}
+
+/// A thread's CPU time is always 0. Callgrind leaves this function out of its counts.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn clock_gettime(clock: clockid_t, time: &mut timespec) -> c_int {
+    let ns = match clock {
+        libc::CLOCK_BOOTTIME | libc::CLOCK_MONOTONIC => CONTROL.now_ns.load(SeqCst),
+        libc::CLOCK_THREAD_CPUTIME_ID => 0,
+        // SAFETY: the pointer is valid.
+        _ => return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int },
+    };
+    time.tv_sec = (ns / NS_PER_SECOND) as _;
+    time.tv_nsec = (ns % NS_PER_SECOND) as _;
+    0
+}
+
+/// The call of `thread::sleep`, whose time is relative.
+#[unsafe(no_mangle)]
+extern "C" fn clock_nanosleep(_: clockid_t, _: c_int, time: &timespec, _: *mut timespec) -> c_int {
+    wait(-1, time.tv_sec as u64 * NS_PER_SECOND + time.tv_nsec as u64);
+    0
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn epoll_wait(
     fd: c_int,
     events: *mut epoll_event,
     count: c_int,
     timeout_ms: c_int,
 ) -> c_int {
-    let is_endless = timeout_ms > 0 && is_main_thread() && is_stopped();
-    let timeout_ms = if is_endless { -1 } else { timeout_ms };
-    // SAFETY: the caller passes a valid pointer, and the signal mask is optional.
-    unsafe { libc::epoll_pwait(fd, events, count, timeout_ms, ptr::null()) }
-}
-
-fn is_main_thread() -> bool {
-    IS_MAIN_THREAD.with(bool::clone)
-}
-
-fn is_stopped() -> bool {
-    IS_STOPPED.is_some_and(|flag| flag.load(Relaxed) != 0)
-}
-
-fn record_or_replace(time: &mut timespec, last_ns: &AtomicI64) {
-    if is_stopped() {
-        let ns = last_ns.load(Relaxed);
-        time.tv_sec = ns / NS_PER_SECOND;
-        time.tv_nsec = ns % NS_PER_SECOND;
-    } else {
-        last_ns.fetch_max(time.tv_sec * NS_PER_SECOND + time.tv_nsec, Relaxed);
+    match timeout_ms {
+        ..0 => wait(fd, u64::MAX),
+        0 => {}
+        1.. => wait(fd, timeout_ms as u64 * 1_000_000),
     }
+    // SAFETY: the caller passes a valid pointer, and the signal mask is optional.
+    unsafe { libc::epoll_pwait(fd, events, count, 0, ptr::null()) }
+}
+
+/// A write of the log takes a step, so that even a fast disk completes it only when the executor has nothing else to do.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pwritev2(
+    fd: c_int,
+    ranges: *const iovec,
+    count: c_int,
+    offset: off_t,
+    flags: c_int,
+) -> isize {
+    wait(-1, 0);
+    // SAFETY: the caller passes valid ranges. The offset's high word is unused on 64-bit targets.
+    unsafe { libc::syscall(libc::SYS_pwritev2, fd, ranges, count, offset, 0, flags) as isize }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn sched_getaffinity(_: pid_t, bytes: usize, set: *mut cpu_set_t) -> c_int {
+    // SAFETY: the caller passes a set of this size.
+    unsafe {
+        set.cast::<u8>().write_bytes(0, bytes);
+        (0..PROCESSORS).for_each(|processor| libc::CPU_SET(processor, &mut *set));
+    }
+    0
+}
+
+/// Hides the control group, whose CPU quota would lower the number of processors.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: libc::mode_t) -> c_int {
+    // SAFETY: the caller passes a C string.
+    let is_hidden = unsafe { CStr::from_ptr(path) } == c"/proc/self/cgroup";
+    let path = if is_hidden { c"".as_ptr() } else { path };
+    // SAFETY: both paths are C strings.
+    unsafe { libc::openat(libc::AT_FDCWD, path, flags, mode) }
 }

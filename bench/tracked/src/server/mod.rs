@@ -1,79 +1,169 @@
-//! Benchmarks that count the instructions of a real server, with ACLs, from a request's arrival to its reply.
+//! Benchmarks that count the instructions of real processes, from a request's arrival to the end of its work.
 //!
-//! They cover what the sans-io benchmarks leave out: HTTP, authorization, native dispatch, routing and the event loop.
+//! They cover what the sans-io benchmarks leave out: HTTP, DNS, authorization, links, routing and the event loop. They use only
+//! documented interfaces, so they can measure the executable of another release too.
 
 mod clients;
+mod fixture;
 mod process;
+mod state;
+mod testbed;
 
-use clients::{HttpClient, NativeClient};
-use process::ProfiledServer;
+use std::path::Path;
 
-/// A name, and the function that returns the instructions per request. It gets that name.
-pub type ServerBenchmark = (&'static str, fn(&str) -> Result<f64, String>);
+use clients::Operation::{Get, Put};
+use fixture::{Fixture, Instructions};
+use process::Counted;
+use state::{key, registration, transaction, value};
 
-/// The benchmarks of a real server.
-pub const ALL: &[ServerBenchmark] = &[
-    ("server/http-get", |name| http(name, Operation::Get)),
-    ("server/http-put", |name| http(name, Operation::Put)),
-    ("server/native-get", |name| {
-        native(name, Operation::Get, 1, "")
-    }),
-    ("server/native-put", |name| {
-        native(name, Operation::Put, 1, "")
-    }),
-    ("server/native-put-8", |name| {
-        native(name, Operation::Put, 8, "")
-    }),
-    ("server/native-put-audit", |name| {
-        native(name, Operation::Put, 1, AUDIT)
-    }),
+/// A name without `server/`, and the function that measures.
+type Benchmark = (&'static str, fn(&Fixture) -> Instructions);
+
+/// Benchmarks that share a server, because a start under callgrind takes seconds.
+struct Setup {
+    flags: &'static [&'static str],
+    has_mixed_state: bool,
+    counted: Counted,
+    benchmarks: &'static [Benchmark],
+}
+
+const SETUPS: &[Setup] = &[
+    Setup {
+        flags: &["-executors=1"],
+        has_mixed_state: true,
+        counted: Counted::FromMark,
+        benchmarks: REQUESTS,
+    },
+    Setup {
+        flags: &["-executors=1", "-shards=8"],
+        has_mixed_state: false,
+        counted: Counted::FromMark,
+        benchmarks: &[("native-put-8", |server| server.native(Put))],
+    },
+    Setup {
+        flags: &["-executors=1", AUDIT],
+        has_mixed_state: false,
+        counted: Counted::FromMark,
+        benchmarks: &[("native-put-audit", Fixture::audited_put)],
+    },
+    Setup {
+        flags: &[],
+        has_mixed_state: false,
+        counted: Counted::MainThread,
+        benchmarks: &[
+            ("shard-native-get", |server| {
+                server.with_eight_executors()?.native(Get)
+            }),
+            ("shard-watched-put", |server| {
+                server.with_eight_executors()?.watched_put()
+            }),
+        ],
+    },
+    Setup {
+        flags: &["-executors=1", EARLY_SNAPSHOT],
+        has_mixed_state: true,
+        counted: Counted::FromMark,
+        benchmarks: &[
+            ("bulk-restart", Fixture::restart),
+            ("bulk-save", Fixture::save),
+            ("bulk-restore", Fixture::restore),
+            ("bulk-import", Fixture::import),
+        ],
+    },
 ];
 
 /// The audit log as `curia cluster` sets it.
 const AUDIT: &str =
-    "audit { enabled = true, writes_only = true, omit_renewals = true, omit_starts = true }";
+    "-hcl=audit { enabled = true, writes_only = true, omit_renewals = true, omit_starts = true }";
+/// One Raft snapshot, after the mixed state is written.
+const EARLY_SNAPSHOT: &str = "-hcl=raft_snapshot_threshold = 256, raft_snapshot_interval = \"1s\"";
 
-/// The keys in use, and the native requests that arrive together.
-const KEYS: usize = 64;
+const REQUESTS: &[Benchmark] = &[
+    ("http-get", |server| server.http("Value", get)),
+    ("http-put", |server| server.http("true", put)),
+    ("native-get", |server| server.native(Get)),
+    ("native-put", |server| server.native(Put)),
+    ("http-list", |server| {
+        server.http("folder-1/", |_| read("kv/folder-1/?recurse"))
+    }),
+    ("http-txn", |server| {
+        let body = |call| transaction("txn", 0..4, call);
+        server.http("txn/", |call| write("txn", body(call)))
+    }),
+    ("http-wake-up", Fixture::wake_up),
+    ("http-renewal", |server| {
+        let path = |call| format!("session/renew/{}", server.sessions[call]);
+        server.http("TTL", |call| write(&path(call), String::new()))
+    }),
+    ("http-lock", |server| {
+        let path = |call| format!("kv/locks/{call}?acquire={}", server.sessions[call]);
+        server.http("true", |call| write(&path(call), value(call)))
+    }),
+    // No service is read twice, so no result is cached.
+    ("http-health", |server| server.http("passing", health)),
+    ("http-health-cached", |server| {
+        server.http("passing", |_| health(0))
+    }),
+    ("http-services", |server| {
+        server.http("service-0", |_| read("catalog/services"))
+    }),
+    ("dns", Fixture::dns),
+    // As an agent reports it.
+    ("http-check", |server| {
+        let body = |call| registration(0, "service-0", &format!("probe {call}"));
+        server.http("true", |call| write("catalog/register", body(call)))
+    }),
+    ("http-register", |server| {
+        let body = |call| registration(call, "added", "");
+        server.http("true", |call| write("catalog/register", body(call)))
+    }),
+    ("tls-handshake", Fixture::handshake),
+    // Last, because the client agent stays.
+    ("link-get", |server| server.link("Value", get)),
+    ("link-put", |server| server.link("true", put)),
+];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Operation {
-    Get,
-    Put,
+fn read(path: &str) -> (String, String) {
+    (format!("GET /v1/{path}"), String::new())
 }
 
-/// A key of 64 bytes. Each has its own first segment, so the keys are spread over the shards.
-fn key(number: usize) -> String {
-    format!("{:08}/{:055}", number % KEYS, 0)
+fn write(path: &str, body: String) -> (String, String) {
+    (format!("PUT /v1/{path}"), body)
 }
 
-/// A value of 256 bytes. A put of a key's current value would change nothing.
-fn value(number: usize) -> String {
-    format!("{number:0256}")
+fn get(call: usize) -> (String, String) {
+    read(&format!("kv/{}", key(call)))
 }
 
-/// One request at a time, on one connection.
-fn http(name: &str, operation: Operation) -> Result<f64, String> {
-    let mut server = ProfiledServer::start(name, 1, "")?;
-    let mut client = HttpClient::with_new_token(&mut server)?;
-    let mut send = |operation: Operation, number: usize| {
-        let path = format!("/v1/kv/{}", key(number));
-        match operation {
-            Operation::Get => client.request("GET", &path, ""),
-            Operation::Put => client.request("PUT", &path, &value(number)),
+/// A put of a key's current value would change nothing.
+fn put(call: usize) -> (String, String) {
+    write(&format!("kv/{}", key(call)), value(call + 1))
+}
+
+fn health(service: usize) -> (String, String) {
+    read(&format!("health/service/service-{service}?passing"))
+}
+
+/// The instructions of each benchmark with this prefix, for this executable or else the `curia` beside this program.
+pub fn run(prefix: &str, curia: Option<&Path>) -> Result<Vec<(String, f64)>, String> {
+    let mut figures = Vec::new();
+    for setup in SETUPS {
+        let mut running = None;
+        for (name, benchmark) in setup.benchmarks {
+            let name = format!("server/{name}");
+            if !name.starts_with(prefix) {
+                continue;
+            }
+            eprintln!("{name}");
+            let failed = |error| format!("{name}: {error}");
+            let fixture = match &mut running {
+                Some(fixture) => fixture,
+                None => running.insert(Fixture::new(setup, curia).map_err(failed)?),
+            };
+            fixture.name.clone_from(&name);
+            let instructions = benchmark(fixture).map_err(failed)?;
+            figures.push((name, instructions));
         }
-    };
-    for number in 0..KEYS {
-        send(Operation::Put, number)?;
     }
-    server.count(|sample| send(operation, KEYS + sample).map(drop))
-}
-
-/// [`KEYS`] requests at a time, on a connection that was upgraded from HTTP.
-fn native(name: &str, operation: Operation, shards: u16, settings: &str) -> Result<f64, String> {
-    let mut server = ProfiledServer::start(name, shards, settings)?;
-    let mut client = NativeClient::upgrade(HttpClient::with_new_token(&mut server)?, shards)?;
-    server.retry(|| client.burst(Operation::Put, 0))?;
-    let instructions = server.count(|sample| client.burst(operation, sample + 1))?;
-    Ok(instructions / KEYS as f64)
+    Ok(figures)
 }

@@ -10,7 +10,7 @@ mod frames;
 mod kv;
 mod log;
 mod records;
-mod tls;
+pub mod tls;
 
 use bytes::Bytes;
 use wire::{Command, KvCommand, KvVerb, ReadMode, ShardId};

@@ -11,8 +11,10 @@ use wire::{Frame, FrameDecoder};
 
 use crate::counters::{Counter, exclude};
 
-const CLUSTER_KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
-const DATACENTER: &str = "dc1";
+/// The cluster key of all benchmarks.
+pub const CLUSTER_KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
+/// Their datacenter.
+pub const DATACENTER: &str = "dc1";
 
 /// A connection from one server to another.
 pub struct Encrypted {
@@ -47,18 +49,23 @@ impl Write for Socket {
     }
 }
 
+/// The TLS of a server with [`CLUSTER_KEY`].
+pub fn policy() -> Policy {
+    let key = Key::parse(CLUSTER_KEY).expect("a cluster key");
+    let mut settings = Settings {
+        verify_outgoing: true,
+        ..Settings::default()
+    };
+    let derived = settings.derive_certificates(&key, &[], Some(DATACENTER));
+    derived.expect("certificates");
+    settings.rpc.verify_incoming = true;
+    Policy::new(settings)
+}
+
 impl Encrypted {
     /// Completes a handshake.
     pub fn connect() -> Self {
-        let key = Key::parse(CLUSTER_KEY).expect("a cluster key");
-        let mut settings = Settings {
-            verify_outgoing: true,
-            ..Settings::default()
-        };
-        let derived = settings.derive_certificates(&key, &[], Some(DATACENTER));
-        derived.expect("certificates");
-        settings.rpc.verify_incoming = true;
-        let policy = Policy::new(settings);
+        let policy = policy();
         let sender = policy.connect(Some(DATACENTER)).expect("a valid name");
         let mut sender = sender.expect("a session");
         let mut receiver = policy.accept(Port::Rpc).expect("a certificate");
