@@ -11,6 +11,8 @@
 //! An archive has exactly these three files, in any order, each once, and nothing after them. The
 //! checksums come last, so nothing in an archive is trusted before its end is read. Errors use Consul's
 //! messages.
+//!
+//! The public functions only erase the types of their streams, so the work on each byte is compiled once, and in this crate.
 
 use std::{
     cell::Cell,
@@ -19,9 +21,9 @@ use std::{
     io::{BufRead, Read, Write},
 };
 
-use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
+use sirocco::{Format, deflate, inflate};
 
 use super::ArchiveError;
 
@@ -35,6 +37,8 @@ pub const SMALL_FILE_BYTES_MAX: u64 = 1024 * 1024;
 pub const BESIDE_ROWS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// A tar ends with two empty blocks, of which its reader takes one.
 const END_BLOCK_BYTES: usize = 512;
+/// The start of a gzip header: two magic bytes, and the method deflate (RFC 1952).
+const GZIP_START: [u8; 3] = [0x1f, 0x8b, 8];
 
 /// The metadata of an archive. Consul: `raft.SnapshotMeta`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,32 +160,42 @@ fn header(name: &str, size: u64, made_s: u64) -> io::Result<tar::Header> {
 ///
 /// # Errors
 /// Those of `state` and `out`, and when `state` ends early.
-pub fn pack<W: Write>(meta: &Meta, made_s: u64, state: impl Read, out: W) -> io::Result<W> {
-    // Half of the size that there is to be saved, in a quarter of the time.
-    let mut archive = tar::Builder::new(GzEncoder::new(out, Compression::fast()));
+pub fn pack<W: Write>(meta: &Meta, made_s: u64, mut state: impl Read, mut out: W) -> io::Result<W> {
+    pack_dyn(meta, made_s, &mut state, &mut out)?;
+    Ok(out)
+}
+
+fn pack_dyn(meta: &Meta, made_s: u64, state: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+    let gzip = deflate::Writer::new(Format::Gzip, deflate::Level::FASTEST, out);
+    let mut archive = tar::Builder::new(gzip);
     let mut line = serde_json::to_vec(meta)?;
     line.push(b'\n');
     let mut summed = Summed::new(&line[..]);
     archive.append(&header(META, line.len() as u64, made_s)?, &mut summed)?;
     let mut sums = format!("{}  {META}\n", summed.finish());
-    let mut summed = Summed::new(state.take(meta.size));
+    let mut summed = Summed::new(Read::take(state, meta.size));
     archive.append(&header(STATE, meta.size, made_s)?, &mut summed)?;
     if summed.inner.limit() > 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     writeln!(sums, "{}  {STATE}", summed.finish()).expect("into a string");
     archive.append(&header(SUMS, sums.len() as u64, made_s)?, sums.as_bytes())?;
-    archive.into_inner()?.finish()
+    archive.into_inner()?.finish().map(drop)
 }
 
 /// Reads an archive to its end and writes its rows to `state`, which are to be believed only if this succeeds.
-pub fn unpack(packed: impl BufRead, state: &mut impl Write) -> Result<Meta, ArchiveError> {
-    let mut packed = GzDecoder::new(packed);
-    if packed.header().is_none() {
+pub fn unpack(mut packed: impl BufRead, state: &mut dyn Write) -> Result<Meta, ArchiveError> {
+    unpack_dyn(&mut packed, state)
+}
+
+fn unpack_dyn(packed: &mut dyn BufRead, state: &mut dyn Write) -> Result<Meta, ArchiveError> {
+    let mut start = [0; GZIP_START.len()];
+    if packed.read_exact(&mut start).is_err() || start != GZIP_START {
         return Err(ArchiveError(
             "failed to decompress snapshot: gzip: invalid header".to_owned(),
         ));
     }
+    let mut packed = inflate::Reader::new(Format::Gzip, Read::chain(&start[..], packed));
     let meta = read(&mut packed, state).map_err(|ArchiveError(why)| {
         ArchiveError(format!("failed to read snapshot file: {why}"))
     })?;
@@ -207,7 +221,8 @@ pub fn unpack(packed: impl BufRead, state: &mut impl Write) -> Result<Meta, Arch
 
 /// The metadata, if it is an archive's first file, as in those that Consul and curia write. It is not verified.
 pub fn peek(packed: impl BufRead) -> Option<Meta> {
-    let mut archive = tar::Archive::new(GzDecoder::new(packed).take(SMALL_FILE_BYTES_MAX));
+    let unpacked = inflate::Reader::new(Format::Gzip, packed);
+    let mut archive = tar::Archive::new(unpacked.take(SMALL_FILE_BYTES_MAX));
     let first = archive.entries().ok()?.next()?.ok()?;
     if *first.path_bytes() != *META.as_bytes() {
         return None;
@@ -215,7 +230,7 @@ pub fn peek(packed: impl BufRead) -> Option<Meta> {
     serde_json::from_reader(io::BufReader::new(first)).ok()
 }
 
-fn read(from: impl Read, state: &mut impl Write) -> Result<Meta, ArchiveError> {
+fn read(from: impl Read, state: &mut dyn Write) -> Result<Meta, ArchiveError> {
     let reading = |error: io::Error| ArchiveError(format!("failed reading snapshot: {error}"));
     let left = Cell::new(BESIDE_ROWS_BYTES_MAX);
     let mut archive = tar::Archive::new(Rationed {

@@ -17,7 +17,7 @@ use super::{
 };
 
 /// Reads the rows of `state.bin`.
-pub struct Decoder<'s>(Rows<&'s mut dyn Read>);
+pub struct Decoder<'s>(Rows<'s>);
 
 impl<'s> Decoder<'s> {
     /// Reads the header that precedes the rows.

@@ -4,8 +4,6 @@
 //! Buffers message whose schema is not published, so it is accepted only if it has nothing but the name `default`, a
 //! description and numbers. The default policies and roles of a namespace would otherwise be lost unnoticed.
 
-use std::io::Read;
-
 use serde_bytes::ByteBuf;
 
 use super::{ArchiveError, consul, rows::Rows};
@@ -20,7 +18,7 @@ const SHOWN_NAME_CHARS_MAX: usize = 64;
 ///
 /// # Errors
 /// Unless it is that of the default namespace or partition, without settings.
-pub(super) fn read_row(kind: u8, rows: &mut Rows<impl Read>) -> Result<(), ArchiveError> {
+pub(super) fn read_row(kind: u8, rows: &mut Rows<'_>) -> Result<(), ArchiveError> {
     let name = match kind {
         consul::NAMESPACE => "namespace",
         consul::PARTITION => "partition",

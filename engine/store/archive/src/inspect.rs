@@ -39,7 +39,10 @@ type Counts = BTreeMap<String, (u64, u64)>;
 
 /// Looks through the rows of `state.bin`.
 pub fn survey(state: impl Read, groups: Option<KeyGroups<'_>>) -> Result<Survey, ArchiveError> {
-    let mut rows = Rows::new(state);
+    survey_rows(Rows::new(state), groups)
+}
+
+fn survey_rows(mut rows: Rows<'_>, groups: Option<KeyGroups<'_>>) -> Result<Survey, ArchiveError> {
     let _: consul::Header = rows.value("header")?;
     let (mut kinds, mut keys) = (Counts::new(), Counts::new());
     loop {

@@ -2,7 +2,7 @@
 //!
 //! Other rows must be well formed, but are not converted, so the memory is that of one row.
 
-use std::io::{BufReader, Read};
+use std::io::Read;
 
 use super::{ArchiveError, consul, enterprise, rows::Rows};
 
@@ -23,14 +23,14 @@ pub struct ArchivedKey {
 
 /// The keys of `state.bin`, in ascending order.
 pub struct Keys<'s> {
-    rows: Rows<BufReader<&'s mut dyn Read>>,
+    rows: Rows<'s>,
     last: Vec<u8>,
 }
 
 impl<'s> Keys<'s> {
     /// Reads the header that precedes the rows. `state` needs no buffer.
     pub fn new(state: &'s mut dyn Read) -> Result<Self, ArchiveError> {
-        let mut rows = Rows::new(BufReader::new(state));
+        let mut rows = Rows::new(state);
         rows.value::<consul::Header>("header")?;
         Ok(Self {
             rows,

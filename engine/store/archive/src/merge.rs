@@ -13,14 +13,14 @@ use serde::de::IgnoredAny;
 use super::{ArchiveError, consul, rows::Rows, write::pack};
 
 /// The rows of one shard, and its next row as kind and encoded value.
-struct Shard<R> {
-    rows: Rows<R>,
+struct Shard<'r> {
+    rows: Rows<'r>,
     next: Option<(u8, Vec<u8>)>,
     /// The next row's key, if it is a KV row.
     key: Option<Vec<u8>>,
 }
 
-impl<R: Read> Shard<R> {
+impl Shard<'_> {
     fn advance(&mut self) -> Result<(), ArchiveError> {
         (self.next, self.key) = match self.rows.next_kind()? {
             None => (None, None),
@@ -60,9 +60,16 @@ pub fn merge<R: Read>(
     last_index: u64,
     out: &mut dyn Write,
 ) -> Result<(), ArchiveError> {
+    merge_rows(states.into_iter().map(Rows::new).collect(), last_index, out)
+}
+
+fn merge_rows(
+    states: Vec<Rows<'_>>,
+    last_index: u64,
+    out: &mut dyn Write,
+) -> Result<(), ArchiveError> {
     let mut shards = Vec::new();
-    for state in states {
-        let mut rows = Rows::new(state);
+    for mut rows in states {
         rows.value::<consul::Header>("header")?;
         let (next, key) = (None, None);
         let mut shard = Shard { rows, next, key };

@@ -146,7 +146,18 @@ pub fn convert_for(
     records: &mut dyn Write,
     mut may_hold: impl FnMut(Held) -> bool,
 ) -> Result<Converted, ConvertError> {
-    let mut rows = Rows::new(state);
+    convert_rows(Rows::new(state), &mut keys, records, &mut may_hold)
+}
+
+/// Receives a key with its staged row.
+type EachKey<'f> = &'f mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
+
+fn convert_rows(
+    mut rows: Rows<'_>,
+    keys: EachKey<'_>,
+    records: &mut dyn Write,
+    may_hold: &mut dyn FnMut(Held) -> bool,
+) -> Result<Converted, ConvertError> {
     let header: consul::Header = rows.value("header")?;
     let mut found = Found {
         last_index: header.last_index,
@@ -160,9 +171,9 @@ pub fn convert_for(
                 .map_err(|why| why.in_row(name))?;
             keys(&found.last_key, &found.row)?;
         } else {
-            found.read_record((kind, name), &mut rows, &mut may_hold)?;
+            found.read_record((kind, name), &mut rows, may_hold)?;
         }
-        found.check_length(&mut may_hold)?;
+        found.check_length(may_hold)?;
     }
     if !found.uses_mesh {
         found.losses.forget_routine();

@@ -1,8 +1,11 @@
 //! Reads the MessagePack rows of `state.bin`, each within a limit.
+//!
+//! The reader is not generic, because the decoders of all rows would be compiled again for each source. Its buffer keeps
+//! the many short reads from being virtual calls.
 
 use std::{
     fmt::Display,
-    io::{self, Read},
+    io::{self, BufReader, Read},
 };
 
 use rmp_serde::Deserializer;
@@ -15,15 +18,15 @@ use crate::{ArchiveError, skip, values::Counted};
 pub(super) const ROW_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// The rows of `state.bin`: a byte for the kind, and a value, again and again.
-pub(super) struct Rows<R> {
-    from: R,
+pub(super) struct Rows<'r> {
+    from: BufReader<Box<dyn Read + 'r>>,
     /// Bytes so far.
     read: u64,
     /// Receives the bytes that are read, if it is set. It is dropped when it would exceed [`ROW_BYTES_MAX`].
     copy: Option<Vec<u8>>,
 }
 
-impl<R: Read> Read for Rows<R> {
+impl Read for Rows<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(buf)?;
         self.read += read as u64;
@@ -36,10 +39,10 @@ impl<R: Read> Read for Rows<R> {
     }
 }
 
-impl<R: Read> Rows<R> {
-    pub(super) fn new(from: R) -> Self {
+impl<'r> Rows<'r> {
+    pub(super) fn new(from: impl Read + 'r) -> Self {
         Self {
-            from,
+            from: BufReader::new(Box::new(from)),
             read: 0,
             copy: None,
         }
@@ -111,7 +114,7 @@ impl<R: Read> Rows<R> {
     ) -> Result<Option<T>, ArchiveError> {
         self.copy = Some(Vec::new());
         self.skip(name)?;
-        let value = |bytes: Vec<u8>| Rows::new(&bytes[..]).value(name);
+        let value = |bytes| Rows::new(io::Cursor::new(bytes)).value(name);
         self.copy.take().map(value).transpose()
     }
 

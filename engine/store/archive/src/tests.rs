@@ -474,6 +474,27 @@ fn small() -> Fsm {
     after(&(0..40u8).map(|n| (n, n.wrapping_mul(7), n * 3)).collect())
 }
 
+/// Release 0.10 and Consul read an archive with other implementations of gzip.
+#[test]
+fn another_gzip_reads_a_long_archive() {
+    let mut state = Vec::new();
+    for number in 0..60_000_u64 {
+        let random = xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes());
+        match number / 20_000 {
+            0 => state.extend(random.to_le_bytes()),
+            1 => state.extend(format!("key {number}: {random:x}").bytes()),
+            _ => state.extend([b'x'; 20]),
+        }
+    }
+    let archive = packed(&state);
+    let mut tar = Vec::new();
+    let mut gzip = flate2::read::GzDecoder::new(&archive[..]);
+    gzip.read_to_end(&mut tar).expect("a valid gzip");
+    // Before the rows come a block with `meta.json`, and two headers.
+    assert!(tar[3 * 512..].starts_with(&state));
+    assert!(unpacked(&archive).expect("whole").1 == state);
+}
+
 #[test]
 fn archives_that_are_cut_or_damaged_anywhere_are_refused() {
     let state = rows(&small());
@@ -623,7 +644,7 @@ fn unreadable(policies: impl Iterator<Item = (usize, String)>) -> Vec<u8> {
 #[test]
 fn records_that_there_is_no_memory_for_are_not_read_to_their_end() {
     // Of one name: put into a state they would be refused for that.
-    let rows = unreadable((0..100).map(|number| (number, "p".to_owned())));
+    let rows = unreadable((0..1000).map(|number| (number, "p".to_owned())));
     let mut unread = &rows[..];
     let refused = convert(&mut unread, &mut io::sink(), 1000).unwrap_err();
     assert_eq!(refused, ConvertError::NoMemory);

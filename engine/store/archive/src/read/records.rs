@@ -1,7 +1,5 @@
 //! Reads a row that is not a key, and passes it to the conversion of its kind.
 
-use std::io::Read;
-
 use curia_definitions::prepared::Definition;
 use curia_fsm::acl::initial;
 use curia_state::{
@@ -19,7 +17,7 @@ impl Found {
     pub(super) fn read_record(
         &mut self,
         (kind, name): (u8, &'static str),
-        rows: &mut Rows<impl Read>,
+        rows: &mut Rows<'_>,
         may_hold: &mut dyn FnMut(Held) -> bool,
     ) -> Result<(), ConvertError> {
         let wrong = |why: InvalidRow| why.in_row(name);

@@ -24,6 +24,9 @@ use super::{
 };
 use crate::{error::CliError, format::output::note};
 
+/// What is read or written at a time, bytes.
+const PIECE_BYTES: usize = 256 * 1024;
+
 /// Creates a file beside `file`, named `FILE.RANDOM.unverified`. An existing file is never used: it would
 /// keep its permissions, and another process may be writing to it.
 fn create_unverified(file: &Path) -> io::Result<(PathBuf, File)> {
@@ -57,18 +60,21 @@ pub(super) fn keep(
     progress: &Progress,
 ) -> Result<(), CliError> {
     let (unverified, mut out) = create_unverified(file).map_err(writing)?;
-    let saved = io::copy(archive, &mut out)
-        .and_then(|_| out.sync_all())
-        .map_err(writing)
-        .and_then(|()| verify(&out, progress))
-        .and_then(|meta| set_aside(file, &meta))
-        .and_then(|()| {
-            fs::rename(&unverified, file).map_err(|error| {
-                CliError(format!(
-                    "Error renaming {unverified:?} to {file:?}: {error}"
-                ))
-            })
-        });
+    let saved = io::copy(
+        &mut BufReader::with_capacity(PIECE_BYTES, archive),
+        &mut out,
+    )
+    .and_then(|_| out.sync_all())
+    .map_err(writing)
+    .and_then(|()| verify(&out, progress))
+    .and_then(|meta| set_aside(file, &meta))
+    .and_then(|()| {
+        fs::rename(&unverified, file).map_err(|error| {
+            CliError(format!(
+                "Error renaming {unverified:?} to {file:?}: {error}"
+            ))
+        })
+    });
     if saved.is_err() {
         // The first error is the one to report.
         let _ = fs::remove_file(&unverified);
@@ -106,7 +112,7 @@ pub(super) fn verify(mut archive: &File, progress: &Progress) -> Result<Meta, Cl
     let failed = |why: &dyn Display| CliError(format!("Error verifying snapshot file: {why}"));
     archive.rewind().map_err(|error| failed(&error))?;
     let bytes = archive.metadata().ok().map(|metadata| metadata.len());
-    let archive = BufReader::new(progress.read("Verifying", bytes, archive));
+    let archive = BufReader::with_capacity(PIECE_BYTES, progress.read("Verifying", bytes, archive));
     unpack(archive, &mut io::sink()).map_err(|error| failed(&error))
 }
 
