@@ -40,7 +40,7 @@ fn what_was_exported_is_imported() {
     );
     let copied = dev.run(&["kv", "export", "/copy/"]).out;
     assert_eq!(copied.replace("copy/dir/", "dir/"), exported);
-    // 64 keys to a transaction, each of one index.
+    // 128 keys to a transaction, each of one index.
     let indexes: std::collections::BTreeSet<String> = dev
         .run(&["kv", "get", "-recurse", "-detailed", "copy/"])
         .out
@@ -48,7 +48,7 @@ fn what_was_exported_is_imported() {
         .filter(|line| line.starts_with("ModifyIndex"))
         .map(String::from)
         .collect();
-    assert_eq!(indexes.len(), 3);
+    assert_eq!(indexes.len(), 2);
     dev.run(&["kv", "export", "nothing"]).says("[]\n");
     dev.run(&["kv", "import", "[]"]).says("");
 }

@@ -241,7 +241,7 @@ fn a_blocking_query_wakes_for_any_shard_and_outlives_a_leader() {
 }
 
 #[test]
-fn the_command_line_exports_watches_and_deletes_all_shards_through_a_client_agent() {
+fn the_command_line_exports_imports_watches_and_deletes_all_shards_through_a_client_agent() {
     let group = Group::formed(1, &SHARDED);
     fill(&group[0]);
     let agent = client(&group, 4, "a", 0, &[]);
@@ -259,6 +259,8 @@ fn the_command_line_exports_watches_and_deletes_all_shards_through_a_client_agen
     let exported: Vec<Value> = serde_json::from_str(&export.out).expect(&export.err);
     let exported = exported.iter().map(|it| it["key"].as_str().unwrap());
     assert!(exported.eq(&keys()));
+    let import = finish(command(&["kv", "import", "-"]), &export.out);
+    assert_eq!(import.out.lines().count(), keys().len(), "{}", import.err);
 
     let watch = command(&["watch", "-type=keyprefix", "-prefix=app", "cat"]);
     let watch = Running::start(watch, group.home().join("watch.log"));

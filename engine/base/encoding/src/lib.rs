@@ -7,21 +7,52 @@
 
 use std::{fs, io, path::Path};
 
+use encoding_rs::DecoderResult;
+
+/// Decodes a file piece by piece.
+pub struct Decoder(encoding_rs::Decoder);
+
+impl Default for Decoder {
+    fn default() -> Self {
+        Self(encoding_rs::UTF_8.new_decoder())
+    }
+}
+
+impl Decoder {
+    /// Appends the text of the next piece to `text`, which `lines_before` lines of the file precede.
+    ///
+    /// # Errors
+    /// As [`decode`].
+    pub fn append(
+        &mut self,
+        piece: &[u8],
+        is_last: bool,
+        text: &mut String,
+        lines_before: usize,
+    ) -> Result<(), String> {
+        let decoder = &mut self.0;
+        let room = decoder.max_utf8_buffer_length_without_replacement(piece.len());
+        text.reserve(room.expect("the piece is in memory"));
+        let (result, _) = decoder.decode_to_string_without_replacement(piece, text, is_last);
+        if result == DecoderResult::InputEmpty {
+            return Ok(());
+        }
+        let line = lines_before + text.matches('\n').count() + 1;
+        Err(format!(
+            "line {line} is not {}: save the file in that encoding",
+            decoder.encoding().name()
+        ))
+    }
+}
+
 /// The text in the bytes of a file, without its byte order mark.
 ///
 /// # Errors
 /// Why the bytes are no text, to be put behind the file's name.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
-    if is_malformed {
-        let valid = text.split(char::REPLACEMENT_CHARACTER).next();
-        let line = valid.unwrap_or_default().matches('\n').count() + 1;
-        return Err(format!(
-            "line {line} is not {}: save the file in that encoding",
-            encoding.name()
-        ));
-    }
-    Ok(text.into_owned())
+    let mut text = String::new();
+    Decoder::default().append(bytes, true, &mut text, 0)?;
+    Ok(text)
 }
 
 /// The text of a file.
@@ -46,6 +77,13 @@ mod tests {
         let big = wide(u16::to_be_bytes);
         for bytes in [text.as_bytes(), marked.as_bytes(), &little, &big] {
             assert_eq!(decode(bytes).as_deref(), Ok(text));
+            let mut decoder = Decoder::default();
+            let mut decoded = String::new();
+            for byte in bytes.chunks(1) {
+                decoder.append(byte, false, &mut decoded, 0).unwrap();
+            }
+            decoder.append(&[], true, &mut decoded, 0).unwrap();
+            assert_eq!(decoded, text);
         }
         assert_eq!(decode(b""), Ok(String::new()));
     }

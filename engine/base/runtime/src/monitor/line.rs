@@ -66,6 +66,9 @@ pub fn line(form: Form, record: &Record<'_>, now: SystemTime) -> String {
 
 /// Replaces control characters, line separators and bidirectional controls by Go's escapes for them.
 pub fn escape_controls(text: &str) -> String {
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return text.to_owned();
+    }
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match c {

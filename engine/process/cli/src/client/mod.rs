@@ -280,6 +280,21 @@ impl Client {
         Ok((index_of(&response), response.into_body().into_reader()))
     }
 
+    /// As [`Client::get`], for a response that may be too long for memory. With status 200, its body is left to the reader.
+    pub(crate) fn get_unread(
+        &self,
+        path: &str,
+        query: &[String],
+    ) -> Result<(Reply, Option<impl Read + use<>>), CliError> {
+        match self.begin_get(path, query, self.timeout, Some(self.timeout))? {
+            Begun::Open(client, response) => {
+                let head = client.head(&response);
+                Ok((head, Some(response.into_body().into_reader())))
+            }
+            Begun::Whole(reply) => Ok((reply, None)),
+        }
+    }
+
     /// PUTs what is too long for memory. A server that does not want it says so before it was sent.
     pub(crate) fn upload(
         &self,
@@ -427,12 +442,25 @@ impl Client {
 
     fn read(&self, response: Response<Body>) -> Result<Reply, CliError> {
         let name = self.endpoint.address.name();
+        let mut reply = self.head(&response);
+        response
+            .into_body()
+            .into_with_config()
+            .limit(ANSWER_BYTES_MAX)
+            .reader()
+            .read_to_end(&mut reply.body)
+            .map_err(|error| CliError(format!("cannot read the response from {name}: {error}")))?;
+        Ok(reply)
+    }
+
+    /// A response without its body.
+    fn head(&self, response: &Response<Body>) -> Reply {
         let status = response.status().as_u16();
         let header = |name: &str| {
             let value = response.headers().get(name)?;
             Some(value.to_str().ok()?.to_owned())
         };
-        let index = index_of(&response);
+        let index = index_of(response);
         let content_hash = header("X-Consul-ContentHash");
         let elsewhere = header("Location").filter(|_| (300..400).contains(&status));
         let may_be_filtered = self.may_be_filtered(response.headers());
@@ -450,15 +478,7 @@ impl Client {
         let warnings = warnings
             .filter_map(|value| Some(value.to_str().ok()?.to_owned()))
             .collect();
-        let mut body = Vec::new();
-        response
-            .into_body()
-            .into_with_config()
-            .limit(ANSWER_BYTES_MAX)
-            .reader()
-            .read_to_end(&mut body)
-            .map_err(|error| CliError(format!("cannot read the response from {name}: {error}")))?;
-        Ok(Reply {
+        Reply {
             status,
             index,
             content_hash,
@@ -474,8 +494,8 @@ impl Client {
             is_from_outdated_server,
             error_name,
             txn_errors,
-            body,
-        })
+            body: Vec::new(),
+        }
     }
 
     fn failed(&self, error: &ureq::Error, effect: Effect, timeout: Duration) -> CliError {

@@ -4,10 +4,8 @@
 //! with the same name become a list. A replaced value is reported, since the repetition is rarely
 //! intended.
 
-use curia_syntax::hcl::Node;
+use curia_syntax::{hcl::Node, json::whole};
 use serde_json::{Map, Value};
-
-use crate::format::go_json::whole;
 
 /// An object of a text, and the paths of keys whose earlier value was replaced.
 #[derive(Clone, Debug, PartialEq)]

@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::error::CliError;
 
 /// A long document is written in pieces of this length, bytes.
-const PIECE_BYTES: usize = 64 * 1024;
+pub(crate) const PIECE_BYTES: usize = 64 * 1024;
 
 /// The output format of a command.
 #[derive(Args, Debug, Default)]

@@ -1,10 +1,10 @@
 //! The value of a KV operation, in the two forms that Go accepts for a byte slice.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, fmt, sync::LazyLock};
 
 use base64::{
-    DecodeError, Engine, alphabet,
-    engine::general_purpose::{GeneralPurpose, PAD},
+    DecodeError, Engine,
+    engine::{Simd, general_purpose::PAD},
 };
 use serde::{
     Deserialize, Deserializer,
@@ -12,10 +12,8 @@ use serde::{
 };
 
 /// Go's decoder ignores the unused bits of the last character.
-const BASE64: GeneralPurpose = GeneralPurpose::new(
-    &alphabet::STANDARD,
-    PAD.with_decode_allow_trailing_bits(true),
-);
+static BASE64: LazyLock<Simd> =
+    LazyLock::new(|| Simd::standard(PAD.with_decode_allow_trailing_bits(true)));
 const LINE_BREAKS: [char; 2] = ['\r', '\n'];
 
 /// A value as it was sent.

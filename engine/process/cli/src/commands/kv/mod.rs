@@ -2,6 +2,7 @@
 
 mod add;
 mod append;
+mod batches;
 mod delete;
 mod expire;
 mod export;
@@ -16,16 +17,14 @@ mod restore;
 mod shard;
 mod slips;
 mod take;
+mod temporary;
 mod usage;
 mod watch;
 
 use std::{fs, io, io::Read};
 
-use base64::{
-    DecodeError, Engine, alphabet,
-    engine::{GeneralPurpose, general_purpose::PAD},
-};
 use clap::Subcommand;
+use curia_export::from_base64;
 
 use crate::{error::CliError, format::output::say};
 
@@ -98,15 +97,6 @@ fn number(flag: &str, text: &str) -> Result<u64, CliError> {
     })
 }
 
-/// Base64 as Go reads it: line breaks and the unused bits of the last character are ignored.
-fn from_base64(text: &str) -> Result<Vec<u8>, DecodeError> {
-    const GO: GeneralPurpose = GeneralPurpose::new(
-        &alphabet::STANDARD,
-        PAD.with_decode_allow_trailing_bits(true),
-    );
-    GO.decode(text.replace(['\r', '\n'], ""))
-}
-
 /// The data of a put: text, `@FILE`, or `-` for standard input.
 fn read_data(data: &str) -> Result<Vec<u8>, CliError> {
     if let Some(path) = data.strip_prefix('@') {
@@ -126,16 +116,6 @@ fn read_data(data: &str) -> Result<Vec<u8>, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn base64_is_read_as_by_go() {
-        for text in ["eA==", "e\r\nA=\n=\n", "eB=="] {
-            assert_eq!(from_base64(text).unwrap(), b"x", "{text:?}");
-        }
-        for text in ["eA", "e A==", "-_=="] {
-            assert!(from_base64(text).is_err(), "{text:?}");
-        }
-    }
 
     /// Numbers follow Go's flag syntax, as in Consul 1.8.7: `0x10` is 16 and `010` is 8.
     #[test]

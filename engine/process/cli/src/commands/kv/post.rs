@@ -1,13 +1,8 @@
 //! Sends the writes that Consul lacks: those with a TTL, and those of counters and sequences.
 
-use std::time::Duration;
-
-use wire::limits::KEY_TTL_MS_MIN;
-
 use crate::{
     client::{Client, Reply, kv_path},
     error::CliError,
-    format::durations,
 };
 
 /// Sends one such write, once: a repeated `add` or `append` would count twice.
@@ -27,9 +22,4 @@ pub(super) fn post(
         )),
         _ => Ok(reply),
     }
-}
-
-/// The TTL for the copy of a key that had `left` to live.
-pub(super) fn ttl_of_copy(left: Duration) -> String {
-    durations::print(left.max(Duration::from_millis(KEY_TTL_MS_MIN)))
 }

@@ -1,4 +1,4 @@
-//! Shows the steps of a long save or restore on standard error, if that is a terminal.
+//! Shows the steps of a long command on standard error, if that is a terminal.
 
 use std::{io, io::Read, time::Duration};
 
@@ -19,7 +19,7 @@ impl Progress {
         Self(bar)
     }
 
-    pub(super) fn hidden() -> Self {
+    pub(crate) fn hidden() -> Self {
         Self(ProgressBar::hidden())
     }
 

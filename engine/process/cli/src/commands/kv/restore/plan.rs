@@ -14,11 +14,15 @@ use super::{
     KvRestore,
     current::{Current, path_of},
     is_named_by, quoted, report_failure,
-    source::{Source, TEMPORARY, read_number, temporary_file},
+    source::{Source, read_number},
 };
 use crate::{
     client::{Client, kv_row::Row},
-    commands::{lock::RESERVED_FLAGS, snapshot::progress::Progress},
+    commands::{
+        kv::temporary::{TEMPORARY, temporary_file},
+        lock::RESERVED_FLAGS,
+        snapshot::progress::Progress,
+    },
     error::{CliError, Context},
     format::{
         durations,

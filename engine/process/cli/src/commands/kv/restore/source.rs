@@ -7,10 +7,8 @@
 //! ```
 
 use std::{
-    env,
     fs::File,
     io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write},
-    path::Path,
     thread,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -21,13 +19,14 @@ use curia_archive::{
 };
 
 use crate::{
-    commands::snapshot::{files::scratch, open, progress::Progress},
+    commands::{
+        kv::temporary::{TEMPORARY, temporary_file},
+        snapshot::{open, progress::Progress},
+    },
     error::{CliError, Context},
 };
 
 const VERIFYING: &str = "Error verifying snapshot file";
-/// What precedes an error of a temporary file.
-pub(super) const TEMPORARY: &str = "Error using a temporary file (TMPDIR chooses its directory)";
 /// The first second that RFC 3339 cannot express.
 const YEAR_10000_S: u64 = 253_402_300_800;
 
@@ -103,16 +102,6 @@ impl Source {
         let mut from = BufReader::new(progress.read(step, bytes, &self.file));
         Ok((0..self.count).map(move |_| read_key(&mut from).context(TEMPORARY)))
     }
-}
-
-/// A file without a name. `/var/tmp` is preferred, because `/tmp` is often in memory.
-pub(super) fn temporary_file() -> Result<File, CliError> {
-    if env::var_os("TMPDIR").is_none()
-        && let Ok(file) = scratch(Path::new("/var/tmp"))
-    {
-        return Ok(file);
-    }
-    scratch(&env::temp_dir()).context(TEMPORARY)
 }
 
 /// Names the usual files that are mistaken for an archive.

@@ -3,8 +3,7 @@
 //! A key that fails is named, and its transaction is sent again without it.
 
 use std::{
-    collections::BTreeMap,
-    fmt, mem,
+    fmt,
     sync::{Mutex, OnceLock},
     thread,
     time::Duration,
@@ -12,9 +11,10 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use curia_archive::keys::ArchivedKey;
+use curia_export::ttl_of_copy;
 use curia_runtime::monitor::line::escape_controls;
 use serde_json::json;
-use wire::{Placement, RefusalCode, TxnErrorCode};
+use wire::{RefusalCode, TxnErrorCode};
 
 use super::{
     current::{UNPRINTABLE, get, path_of},
@@ -24,14 +24,13 @@ use super::{
 };
 use crate::{
     client::{Client, Reply, flags::ClientFlags, pair},
-    commands::{kv::post::ttl_of_copy, snapshot::progress::Progress},
+    commands::{
+        kv::batches::{self, Batched, Batches},
+        snapshot::progress::Progress,
+    },
     error::{CliError, Context},
 };
 
-/// Most keys of a transaction: a server's default limit.
-const BATCH_OPS_MAX: usize = 128;
-/// Most bytes of its keys and values. Encoded, they stay below a server's default limit.
-const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Requests in flight. More would delay the cluster's other writes.
 const WRITERS: usize = 4;
 
@@ -62,11 +61,8 @@ pub(super) fn all(
     progress: &Progress,
     done: &mut Done,
 ) -> Result<(), CliError> {
-    let batches = Mutex::new(Batches {
-        writes: writes.fuse(),
-        placement: find_placement(client, flags, prefix)?,
-        open: BTreeMap::new(),
-    });
+    let placement = find_placement(client, flags, prefix)?;
+    let batches = Mutex::new(Batches::new(writes.fuse(), placement));
     let next = || batches.lock().expect("no writer panics").take().transpose();
     let writer = Writer {
         client,
@@ -90,34 +86,17 @@ pub(super) fn all(
     error.into_inner().map_or(Ok(()), Err)
 }
 
-/// Groups writes by their shard. A key that is too long for a batch, or is not UTF-8, stands alone.
-struct Batches<I> {
-    writes: I,
-    placement: Placement,
-    /// The incomplete batch of each shard, with its bytes.
-    open: BTreeMap<u16, (Vec<Write>, usize)>,
-}
+impl Batched for Write {
+    fn key(&self) -> &[u8] {
+        &self.row.key
+    }
 
-impl<I: Iterator<Item = Result<Write, CliError>>> Batches<I> {
-    fn take(&mut self) -> Result<Option<Vec<Write>>, CliError> {
-        for write in &mut self.writes {
-            let write = write?;
-            let more = write.row.key.len() + write.row.value.len();
-            if more > BATCH_BYTES_MAX || str::from_utf8(&write.row.key).is_err() {
-                return Ok(Some(vec![write]));
-            }
-            let (batch, bytes) = self
-                .open
-                .entry(self.placement.shard_of(&write.row.key).0)
-                .or_default();
-            if batch.len() == BATCH_OPS_MAX || *bytes + more > BATCH_BYTES_MAX {
-                *bytes = more;
-                return Ok(Some(mem::replace(batch, vec![write])));
-            }
-            *bytes += more;
-            batch.push(write);
+    fn bytes(&self) -> usize {
+        // A key that is not UTF-8 must stand alone, because only a path can name it.
+        match str::from_utf8(&self.row.key) {
+            Ok(key) => key.len() + self.row.value.len(),
+            Err(_) => batches::BYTES_MAX + 1,
         }
-        Ok(self.open.pop_first().map(|(_, (batch, _))| batch))
     }
 }
 
