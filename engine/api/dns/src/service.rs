@@ -218,8 +218,7 @@ impl DnsService {
             drop((counted, holding));
         };
         let own = pacing::set_account(Some(account));
-        // Boxed, because the executor copies a task's future several times.
-        pacing::spawn(Work::Dns, Box::pin(answering));
+        pacing::spawn(Work::Dns, answering);
         pacing::set_account(own);
     }
 

@@ -37,7 +37,7 @@ const FRAME_BYTES_MAX: usize = 64 * 1024;
 #[derive(Clone, Copy)]
 pub(super) struct Spawner;
 
-impl<F: Future + 'static> Executor<F> for Spawner {
+impl<F: Future<Output = ()> + 'static> Executor<F> for Spawner {
     fn execute(&self, task: F) {
         pacing::spawn(Work::Link, task);
     }

@@ -3,12 +3,10 @@
 //! A read is sent again on the next link, and a blocking query then waits for the rest of its time. A write is
 //! sent again only if no server has acted on it.
 
-use std::{
-    pin::Pin,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+pub use curia_runtime::LocalFuture;
 use curia_runtime::{pacing, requester, timer};
 use futures_lite::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -54,9 +52,6 @@ const SINGLE_COMMAND_PREFIXES: [&str; 5] = [
 pub const BUFFERED_BYTES_MAX: usize = 4 << 20;
 /// How long after a request's error its link must have failed too, for the request to be retried.
 const LINK_FAILURE_LAG: Duration = Duration::from_millis(100);
-
-/// A boxed future of one executor.
-pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// The links to a set of servers, any of which can answer a request.
 pub trait Links {

@@ -3,7 +3,7 @@
 use std::{cell::OnceCell, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use curia_runtime::{latch::Latch, owned_task::OwnedTask, stream::Stream, timer};
+use curia_runtime::{LocalFuture, latch::Latch, owned_task::OwnedTask, stream::Stream, timer};
 use futures_lite::FutureExt;
 use http::{HeaderValue, Response};
 use http_body_util::BodyExt;
@@ -98,24 +98,26 @@ impl Drop for Inner {
 
 impl Link {
     /// Starts HTTP/2 on a stream whose Hello exchange is complete. `server` names the other end in errors.
-    pub async fn over(stream: Stream, server: String) -> Result<Self, String> {
-        let closed = Latch::default();
-        let traffic = Rc::new(Traffic::new());
-        let mut io = LinkIo::new(stream, closed.clone());
-        io.0.traffic = Some(Rc::clone(&traffic));
-        let handshake = client().handshake(io);
-        let (sender, connection) = handshake.await.map_err(|error| error.to_string())?;
-        // Each request reports the connection's error itself.
-        curia_runtime::spawn_local(connection).detach();
-        Ok(Self(Rc::new(Inner {
-            sender,
-            server,
-            retired: Latch::default(),
-            closed,
-            traffic,
-            compact: Rc::default(),
-            compact_task: OnceCell::new(),
-        })))
+    pub fn over(stream: Stream, server: String) -> LocalFuture<'static, Result<Self, String>> {
+        Box::pin(async move {
+            let closed = Latch::default();
+            let traffic = Rc::new(Traffic::new());
+            let mut io = LinkIo::new(stream, closed.clone());
+            io.0.traffic = Some(Rc::clone(&traffic));
+            let handshake = client().handshake(io);
+            let (sender, connection) = handshake.await.map_err(|error| error.to_string())?;
+            // Each request reports the connection's error itself.
+            curia_runtime::spawn_local(connection).detach();
+            Ok(Self(Rc::new(Inner {
+                sender,
+                server,
+                retired: Latch::default(),
+                closed,
+                traffic,
+                compact: Rc::default(),
+                compact_task: OnceCell::new(),
+            })))
+        })
     }
 
     /// Opens the compact stream, which short requests take once the server has accepted it. They then share one

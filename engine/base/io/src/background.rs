@@ -113,6 +113,11 @@ impl Drop for BackgroundLane {
 /// # Errors
 /// At the limit of threads, with the remedy.
 pub fn spawn_thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    spawn_boxed(name, Box::new(run))
+}
+
+/// The code that starts a thread is compiled once for all closures.
+fn spawn_boxed(name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
     let spawned = thread::Builder::new()
         .name(name.to_owned())
         .spawn(unpinned(run));

@@ -19,7 +19,7 @@ use futures_lite::future::poll_fn;
 use socket2::Socket;
 
 use crate::{
-    fd_limit,
+    LocalFuture, fd_limit,
     log_throttle::{LogThrottle, left_out},
     reactor,
     timer::sleep,
@@ -86,11 +86,11 @@ impl Acceptor {
 /// clients that keep coming would hold up the heartbeats.
 pub async fn accept(acceptor: Acceptor, serve: impl Fn(Socket)) {
     accept_while(
-        fd_limit::suffice_for_anyone,
+        &fd_limit::suffice_for_anyone,
         SERVER_ACCEPTS_AT_ONCE,
         acceptor,
-        serve,
-        |_| {},
+        &serve,
+        &|_| {},
     )
     .await;
 }
@@ -107,46 +107,48 @@ pub async fn accept_clients(
         fd_limit::suffice_for_client(socket)
             || make_room(socket) && fd_limit::suffice_for_anyone(socket)
     };
-    accept_while(suffice, ACCEPTS_AT_ONCE, acceptor, serve, refuse).await;
+    accept_while(&suffice, ACCEPTS_AT_ONCE, acceptor, &serve, &refuse).await;
 }
 
-async fn accept_while(
-    descriptors_suffice: impl Fn(&Socket) -> bool,
+fn accept_while<'a>(
+    descriptors_suffice: &'a dyn Fn(&Socket) -> bool,
     at_once_max: usize,
     mut acceptor: Acceptor,
-    serve: impl Fn(Socket),
-    refuse: impl Fn(Socket),
-) {
-    let log_throttle = LogThrottle::new(WARNING_INTERVAL);
-    let complain = |why: &dyn Display| {
-        if let Some(others) = log_throttle.admit(Instant::now()) {
-            let others = left_out(others);
-            log::warn!(target: "agent.server", "cannot accept a connection: {why}{others}");
-        }
-    };
-    let mut at_once = 0;
-    loop {
-        match acceptor.accept().await {
-            Ok(socket) => {
-                if descriptors_suffice(&socket) {
-                    serve(socket);
-                } else {
-                    refuse(socket);
-                    complain(&SHORT);
+    serve: &'a dyn Fn(Socket),
+    refuse: &'a dyn Fn(Socket),
+) -> LocalFuture<'a, ()> {
+    Box::pin(async move {
+        let log_throttle = LogThrottle::new(WARNING_INTERVAL);
+        let complain = |why: &dyn Display| {
+            if let Some(others) = log_throttle.admit(Instant::now()) {
+                let others = left_out(others);
+                log::warn!(target: "agent.server", "cannot accept a connection: {why}{others}");
+            }
+        };
+        let mut at_once = 0;
+        loop {
+            match acceptor.accept().await {
+                Ok(socket) => {
+                    if descriptors_suffice(&socket) {
+                        serve(socket);
+                    } else {
+                        refuse(socket);
+                        complain(&SHORT);
+                    }
+                    at_once += 1;
+                    if at_once == at_once_max {
+                        at_once = 0;
+                        reactor::let_others_run().await;
+                    }
                 }
-                at_once += 1;
-                if at_once == at_once_max {
-                    at_once = 0;
-                    reactor::let_others_run().await;
+                Err(error) => {
+                    // The machine is out of descriptors, or of memory: those that close make room.
+                    complain(&error);
+                    sleep(RETRY).await;
                 }
             }
-            Err(error) => {
-                // The machine is out of descriptors, or of memory: those that close make room.
-                complain(&error);
-                sleep(RETRY).await;
-            }
         }
-    }
+    })
 }
 
 #[cfg(test)]

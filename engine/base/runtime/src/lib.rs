@@ -38,4 +38,10 @@ pub mod watchdog;
 pub mod worker_thread;
 pub mod write_buffer;
 
-pub use task::spawn_local;
+pub use task::{spawn_local, spawn_unboxed};
+
+/// A boxed future of one executor.
+///
+/// Each crate that awaits an `async fn` compiles its body again. A function that is not generic and returns this type is
+/// compiled only in its own crate.
+pub type LocalFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + 'a>>;

@@ -15,6 +15,12 @@ const BOXED_BYTES_MIN: usize = 2048;
 /// Starts a task on this executor. It runs at once, up to its first wait.
 #[inline(always)]
 pub fn spawn_local<F: Future + 'static>(future: F) -> Task<F::Output> {
+    spawn_boxed(Box::pin(future))
+}
+
+/// As [`spawn_local`], for the task of a frequent request. It saves an allocation, and costs 5 KB of code for each `F`.
+#[inline(always)]
+pub fn spawn_unboxed<F: Future + 'static>(future: F) -> Task<F::Output> {
     if const { size_of::<F>() >= BOXED_BYTES_MIN } || fallback::is_running() {
         return spawn_boxed(Box::pin(future));
     }

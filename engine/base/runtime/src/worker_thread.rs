@@ -54,23 +54,27 @@ impl WorkerThread {
         self: &Rc<Self>,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let ended = || io::Error::other("the worker thread has ended");
-        if self.thread.borrow().is_none() {
-            let worker = self.start()?;
-            *self.thread.borrow_mut() = Some(worker);
-        }
         let (give, mut taken) = oneshot::channel();
-        let (sender, receiver) = oneshot::channel();
         let job: Job = Box::new(move || {
             // The caller may be gone.
             let _ = give.send(job());
         });
+        self.submit(job)?.await.map_err(|_| ended())?;
+        taken.try_recv().ok().flatten().ok_or_else(ended)
+    }
+
+    /// Queues a job. The result resolves when the job is done.
+    fn submit(self: &Rc<Self>, job: Job) -> io::Result<oneshot::Receiver<()>> {
+        if self.thread.borrow().is_none() {
+            let worker = self.start()?;
+            *self.thread.borrow_mut() = Some(worker);
+        }
+        let (sender, receiver) = oneshot::channel();
         if let Some(worker) = &*self.thread.borrow() {
             worker.jobs.send(job).map_err(|_| ended())?;
         }
         self.waiting.borrow_mut().push_back(sender);
-        receiver.await.map_err(|_| ended())?;
-        taken.try_recv().ok().flatten().ok_or_else(ended)
+        Ok(receiver)
     }
 
     /// Waits for the jobs that have been handed over so far.
@@ -113,6 +117,10 @@ impl WorkerThread {
             }
         }
     }
+}
+
+fn ended() -> io::Error {
+    io::Error::other("the worker thread has ended")
 }
 
 /// Wakes the waiting callers whenever the thread signals.

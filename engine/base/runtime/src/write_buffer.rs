@@ -451,7 +451,7 @@ impl WriteBuffer {
             return;
         }
         let write_buffer = Rc::clone(self);
-        crate::spawn_local(async move {
+        crate::spawn_unboxed(async move {
             yield_round().await;
             write_buffer.flush_scheduled.set(false);
             write_buffer.flush();

@@ -144,8 +144,7 @@ impl<G: Gateway> KvLink<G> {
     }
 
     fn spawn(self: Rc<Self>, call: KvCall, progress: Progress) {
-        // Boxed, because the executor copies a task's future several times.
-        pacing::spawn(Work::KeyRequest, Box::pin(self.answer(call, progress)));
+        pacing::spawn(Work::KeyRequest, self.answer(call, progress));
     }
 
     /// Answers one request in a task.

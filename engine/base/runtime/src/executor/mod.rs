@@ -25,7 +25,7 @@ use glommio::LocalExecutor;
 pub use glommio::Placement;
 pub use rings::BUFFER_WARNINGS_TARGET;
 
-use crate::{reactor, watchdog::Watchdog};
+use crate::{LocalFuture, reactor, watchdog::Watchdog};
 
 /// How an executor is made.
 #[derive(Clone, Debug)]
@@ -106,8 +106,14 @@ impl Executor {
 
     /// Runs `main`, and the tasks that it spawns, until `main` ends.
     pub fn run<T>(&self, main: impl Future<Output = T>) -> T {
-        // One copy of the code for both kinds, and none of a large future on the stack.
-        let main: std::pin::Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(main);
+        let main = Box::pin(main);
+        let mut output = None;
+        self.run_boxed(Box::pin(async { output = Some(main.await) }));
+        output.expect("an executor runs until `main` has ended")
+    }
+
+    /// Not generic, so that the executor's loop is compiled in this crate, which is optimised for speed.
+    fn run_boxed(&self, main: LocalFuture<'_, ()>) {
         match &self.0 {
             Kind::Glommio(executor, first_run, OwnedRing(ring)) => match first_run.take() {
                 Some(watchdog) => {

@@ -44,6 +44,7 @@ pub use slices::wait_for_slice;
 pub use work::Work;
 
 use crate::{
+    LocalFuture,
     clock::boottime_ns,
     reactor,
     requester::{self, Requester},
@@ -262,8 +263,13 @@ impl Drop for ShardTurn {
 }
 
 /// Starts a detached, paced task.
-pub fn spawn(work: Work, task: impl Future + 'static) {
-    crate::spawn_local(Paced::new(work, task)).detach();
+#[inline(always)]
+pub fn spawn(work: Work, task: impl Future<Output = ()> + 'static) {
+    spawn_boxed(work, Box::pin(task));
+}
+
+fn spawn_boxed(work: Work, task: LocalFuture<'static, ()>) {
+    crate::spawn_unboxed(Paced::new(work, task)).detach();
 }
 
 pin_project! {

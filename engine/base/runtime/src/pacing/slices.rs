@@ -22,6 +22,11 @@ thread_local! {
 
 /// Waits until the caller may render its next slice. Clients alternate, and other tasks run between them.
 pub async fn wait_for_slice() {
+    // The sender is dropped only with the executor.
+    let _ = join_queue().await;
+}
+
+fn join_queue() -> oneshot::Receiver<()> {
     super::note_long();
     let (sender, receiver) = oneshot::channel();
     let served = WAITING.with_borrow(Weak::upgrade);
@@ -32,9 +37,7 @@ pub async fn wait_for_slice() {
         // A task of its own, so that a caller that is no longer polled holds up no other.
         crate::spawn_local(serve(Rc::clone(&waiting))).detach();
     }
-    drop((served, waiting));
-    // The sender is dropped only with the executor.
-    let _ = receiver.await;
+    receiver
 }
 
 async fn serve(waiting: Rc<Waiting>) {

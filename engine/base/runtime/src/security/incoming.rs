@@ -26,6 +26,7 @@ use super::{
     handshake::handshake,
 };
 use crate::{
+    LocalFuture,
     dial::{DialError, read_frame},
     pacing::{Paced, Work},
     stream::{Detached, Stream},
@@ -72,29 +73,31 @@ impl Caller {
 
 impl Security {
     /// Completes the handshake of a connection to the HTTPS port, in a task that is not paced. A failure is logged.
-    pub async fn accept_https(&self, socket: Socket) -> Option<Detached> {
-        socket.set_tcp_nodelay(true).ok()?;
-        let (from, mut stream) = (remote_address(&socket), Stream::new(socket).ok()?);
-        let timeout = self.policy().settings().https.handshake_timeout;
-        let accept = async {
-            let place = self.https_callers.wait(&mut stream, None, timeout).await?;
-            let handshake = timer::timeout(timeout, self.https_handshake(&mut stream));
-            place
-                .pace(handshake)
-                .await
-                .ok_or(DialError::Timeout(timeout))?
-        };
-        let error = match accept.await {
-            Ok(()) => return stream.detach().ok(),
-            Err(DialError::Timeout(_)) => late_handshake(timeout, "https"),
-            Err(error) => error,
-        };
-        Paced::new(
-            Work::Handshake,
-            self.end(Port::Https, from, &mut stream, error),
-        )
-        .await;
-        None
+    pub fn accept_https(&self, socket: Socket) -> LocalFuture<'_, Option<Detached>> {
+        Box::pin(async move {
+            socket.set_tcp_nodelay(true).ok()?;
+            let (from, mut stream) = (remote_address(&socket), Stream::new(socket).ok()?);
+            let timeout = self.policy().settings().https.handshake_timeout;
+            let accept = async {
+                let place = self.https_callers.wait(&mut stream, None, timeout).await?;
+                let handshake = timer::timeout(timeout, self.https_handshake(&mut stream));
+                place
+                    .pace(handshake)
+                    .await
+                    .ok_or(DialError::Timeout(timeout))?
+            };
+            let error = match accept.await {
+                Ok(()) => return stream.detach().ok(),
+                Err(DialError::Timeout(_)) => late_handshake(timeout, "https"),
+                Err(error) => error,
+            };
+            Paced::new(
+                Work::Handshake,
+                self.end(Port::Https, from, &mut stream, error),
+            )
+            .await;
+            None
+        })
     }
 
     async fn https_handshake(&self, stream: &mut Stream) -> Result<(), DialError> {

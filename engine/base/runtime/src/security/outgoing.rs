@@ -21,6 +21,7 @@ use super::{
     handshake::handshake,
 };
 use crate::{
+    LocalFuture,
     dial::{DIAL_TIMEOUT, DialError, dial, read_frame, within},
     stream::Stream,
 };
@@ -101,41 +102,43 @@ impl Security {
         self.handshakes_dialled.get()
     }
 
-    async fn dial_with(
-        &self,
-        policy: &Policy,
+    fn dial_with<'a>(
+        &'a self,
+        policy: &'a Policy,
         address: SocketAddr,
         bind: Option<IpAddr>,
-        datacenter: Option<&str>,
-        hello: &Frame,
+        datacenter: Option<&'a str>,
+        hello: &'a Frame,
         patience: Duration,
-    ) -> Result<Answered, DialError> {
-        let is_forbidden =
-            policy.settings().dials_only_loopback && !address.ip().to_canonical().is_loopback();
-        let answered = if is_forbidden {
-            Err(DialError::Refused(ONLY_LOOPBACK.to_owned()))
-        } else {
-            let (_, stream) = dial(address, bind).await?;
-            let handshakes = &self.handshakes_dialled;
-            introduce(policy, stream, datacenter, hello, patience, handshakes).await
-        };
-        let answered = answered.map_err(|error| match &error {
-            DialError::Io(io) if lacks_client_ca(policy, io) => {
-                DialError::Refused(CLIENT_CA_UNKNOWN.to_owned())
+    ) -> LocalFuture<'a, Result<Answered, DialError>> {
+        Box::pin(async move {
+            let is_forbidden =
+                policy.settings().dials_only_loopback && !address.ip().to_canonical().is_loopback();
+            let answered = if is_forbidden {
+                Err(DialError::Refused(ONLY_LOOPBACK.to_owned()))
+            } else {
+                let (_, stream) = dial(address, bind).await?;
+                let handshakes = &self.handshakes_dialled;
+                introduce(policy, stream, datacenter, hello, patience, handshakes).await
+            };
+            let answered = answered.map_err(|error| match &error {
+                DialError::Io(io) if lacks_client_ca(policy, io) => {
+                    DialError::Refused(CLIENT_CA_UNKNOWN.to_owned())
+                }
+                DialError::Io(io) => match TlsError::of(io) {
+                    Some(failure) => DialError::Refused(policy.explain(&failure)),
+                    None => error,
+                },
+                _ => error,
+            });
+            if let Err(DialError::Refused(why)) = &answered
+                && let Some(why) =
+                    (super::failures::OUTGOING).line(Some(address.ip()), why, Instant::now())
+            {
+                log::error!(target: "agent.tls", "cannot connect: to={address} error={why}");
             }
-            DialError::Io(io) => match TlsError::of(io) {
-                Some(failure) => DialError::Refused(policy.explain(&failure)),
-                None => error,
-            },
-            _ => error,
-        });
-        if let Err(DialError::Refused(why)) = &answered
-            && let Some(why) =
-                (super::failures::OUTGOING).line(Some(address.ip()), why, Instant::now())
-        {
-            log::error!(target: "agent.tls", "cannot connect: to={address} error={why}");
-        }
-        answered
+            answered
+        })
     }
 }
 

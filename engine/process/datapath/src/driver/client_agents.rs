@@ -29,6 +29,7 @@ use curia_membership::{
     survey::ClientVersions,
 };
 use curia_runtime::{
+    LocalFuture,
     dial::frame,
     latch::Latch,
     log_throttle::{LogThrottle, left_out},
@@ -203,9 +204,11 @@ impl ClientAgents {
     }
 
     /// Runs for as long as the server serves.
-    pub async fn run(&self, timeouts: Timeouts) {
-        let liveness = zip(self.report(), self.fail_silent(timeouts));
-        zip(liveness, self.attachments.send_urgent_news()).await;
+    pub fn run(&self, timeouts: Timeouts) -> LocalFuture<'_, ()> {
+        Box::pin(async move {
+            let liveness = zip(self.report(), self.fail_silent(timeouts));
+            zip(liveness, self.attachments.send_urgent_news()).await;
+        })
     }
 
     /// Has this server's clients sync after each snapshot restore, and calls `sync_own` for its own agent.

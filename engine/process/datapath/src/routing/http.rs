@@ -42,13 +42,14 @@ pub fn spawn_connection(
             on_shed(connection);
         }
     };
-    curia_runtime::spawn_local(Paced::new(Work::KeyRequest, task).for_client(client)).detach();
+    curia_runtime::spawn_unboxed(Paced::new(Work::KeyRequest, task).for_client(client)).detach();
     Ok(())
 }
 
 /// Starts the task of a connection that a standby in this process relays for `client`.
 pub fn spawn_relayed(service: &HttpService<AnyRouter>, stream: Stream, client: Option<SocketAddr>) {
-    pacing::spawn(Work::KeyRequest, service.serve_relayed(stream, client));
+    let serving = service.serve_relayed(stream, client);
+    curia_runtime::spawn_local(Paced::new(Work::KeyRequest, serving)).detach();
 }
 
 /// Starts the task that tells a client that it has too many connections.

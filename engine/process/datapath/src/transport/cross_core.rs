@@ -26,7 +26,7 @@ use ahash::AHashMap;
 use curia_gateway::flow_control::Piece;
 use curia_link::LocalFuture;
 use curia_runtime::{
-    pacing::{self, Work},
+    pacing::{Paced, Work},
     reactor::Bell,
 };
 use curia_shard::{
@@ -251,7 +251,7 @@ impl CoreChannels {
                 let result = async { Some(work.await) }.or(cancelled).await?;
                 answer.send(result).ok()
             };
-            pacing::spawn(Work::OtherRequest, task);
+            curia_runtime::spawn_local(Paced::new(Work::OtherRequest, task)).detach();
         });
         self.across(answered).await.ok()
     }

@@ -116,7 +116,7 @@ impl Dispatcher {
     ) {
         // At once, so that the request reaches its shard before the connection's next one.
         fn start(task: Paced<impl Future<Output = ()> + 'static>) {
-            curia_runtime::spawn_local(task.starting_at_once()).detach();
+            curia_runtime::spawn_unboxed(task.starting_at_once()).detach();
         }
         match waiting {
             Some(waiting) => start(Paced::new(
