@@ -13,14 +13,17 @@ use std::{
 /// The top-level modules of the crates that are grouped into folders, from bottom to top. A module
 /// imports only from those before it. Between crates, Cargo enforces the order.
 const MODULE_ORDER: [(&str, &str); 4] = [
-    ("datapath", "reply transport driver routing rpc"),
+    (
+        "datapath",
+        "reply transport driver routing link_routes rpc services",
+    ),
     (
         "server",
-        "startup wan link_routes leader watch_handlers ignored_settings reload signals executor standby start",
+        "startup wan leader watch_handlers ignored_settings reload signals executor standby start",
     ),
     (
         "http",
-        "error connection request auth response handler endpoints validate lookup dispatch serve beyond_limit serve_connection serve_link fuzz",
+        "error connection request auth response handler endpoints validate lookup dispatch serve beyond_limit serve_connection serve_link support fuzz",
     ),
     (
         "cli",
@@ -559,6 +562,7 @@ fn crates_do_not_depend_on_the_layers_that_they_avoid() {
         ("membership", "query"),
         ("registry", "query"),
         ("http", "shard"),
+        ("datapath", "admin"),
     ] {
         let below = compiled(&format!("-p curia-{name}"), "{lib}");
         assert!(

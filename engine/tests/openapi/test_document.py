@@ -14,7 +14,7 @@ ROUTE_OF_PATH = {"/v1/config/{kind}/{name}": "/v1/config/{kind}"}
 
 def route_table() -> set[tuple[str, str]]:
     source = (ROOT / "engine/api/http/src/endpoints/routes.rs").read_text(encoding="utf-8")
-    table = re.sub(r"//.*", "", source.split("pub static ROUTES: &[Route] = routes! {")[1].split("\n};")[0])
+    table = re.sub(r"//.*", "", source.split("macro_rules! served_routes")[1].split("\n}")[0])
     rows = re.findall(r'"(/[^"]*)" \[([A-Z ]+)\]', table)
     assert len(rows) == table.count(";"), "a row of the route table was not understood"
     return {(method, path) for path, methods in rows for method in methods.split()}

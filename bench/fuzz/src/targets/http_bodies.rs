@@ -3,8 +3,9 @@
 //! `{endpoint, body}`. Authorization is based on that command, not on the body, so the names that are
 //! authorized need no separate check.
 
+use curia_admin::fuzz;
 use curia_fsm::{Fsm, records};
-use curia_http::{fuzz, fuzz::Endpoint};
+use curia_http::fuzz::Endpoint;
 use wire::{Index, Term};
 
 use crate::feed::Feed;

@@ -104,8 +104,12 @@ struct Indexes {
     services: Option<u64>,
 }
 
-/// Runs a task for each node and token that the aliases of `agent` name. It never ends.
-pub async fn follow(agent: Rc<Agent>, read: Read) {
+/// Keeps a task running for each node and token that the aliases of `agent` name.
+pub fn start(agent: Rc<Agent>, read: Read) {
+    curia_runtime::spawn_local(follow(agent, read)).detach();
+}
+
+async fn follow(agent: Rc<Agent>, read: Read) {
     let next_turn = Cell::new(Instant::now());
     let shared = Rc::new(Shared {
         agent,

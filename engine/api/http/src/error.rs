@@ -11,26 +11,29 @@ use wire::{Failure, FailureKind, RefusalCode, error_code::ErrorCode, texts};
 /// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpError {
-    pub(crate) status: StatusCode,
-    pub(crate) text: Cow<'static, str>,
+    /// Its status code.
+    pub status: StatusCode,
+    /// Its body.
+    pub text: Cow<'static, str>,
     /// `Retry-After`, seconds.
-    pub(crate) retry_after_s: Option<u32>,
+    pub retry_after_s: Option<u32>,
     /// Closes the connection after the response, without reading the rest of the request.
-    pub(crate) close: bool,
+    pub close: bool,
     /// `X-Curia-Error-Line`: the line of a policy's rules that the error is about.
-    pub(crate) line: Option<NonZeroU32>,
+    pub line: Option<NonZeroU32>,
     /// It comes from a failure that [rules out an effect](is_rejection).
-    pub(crate) is_rejection: bool,
+    pub is_rejection: bool,
     /// The request's write was applied before it.
-    pub(crate) follows_write: bool,
+    pub follows_write: bool,
     /// The failure in this datacenter that it reports, if any.
-    pub(crate) cause: Option<FailureKind>,
+    pub cause: Option<FailureKind>,
     /// `X-Curia-Error`; `None` if the status says all.
-    pub(crate) code: Option<ErrorCode>,
+    pub code: Option<ErrorCode>,
 }
 
 impl HttpError {
-    pub(crate) fn new(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
+    /// An error with this status and text.
+    pub fn new(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             status,
             text: text.into(),
@@ -45,7 +48,7 @@ impl HttpError {
     }
 
     /// Why the primary datacenter cannot take a write.
-    pub(crate) fn of_primary(why: String) -> Self {
+    pub fn of_primary(why: String) -> Self {
         let code = ErrorCode::of_text(500, &why);
         Self {
             code,
@@ -59,24 +62,25 @@ impl HttpError {
     }
 
     /// The code of the refusal that it reports.
-    pub(crate) fn refusal(&self) -> RefusalCode {
+    pub fn refusal(&self) -> RefusalCode {
         match self.code {
             Some(ErrorCode::Refusal(refusal)) => refusal,
             _ => RefusalCode::Other,
         }
     }
 
-    pub(crate) fn bad(text: impl Into<Cow<'static, str>>) -> Self {
+    /// A 400.
+    pub fn bad(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, text)
     }
 
     /// Status 500, which Consul uses for most errors, even for malformed numbers.
-    pub(crate) fn internal(text: impl Into<Cow<'static, str>>) -> Self {
+    pub fn internal(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, text)
     }
 
     /// Status 500 for a refused command. Consul's endpoints differ in the `prefix` of its text.
-    pub(crate) fn refused(prefix: &str, failure: Failure) -> Self {
+    pub fn refused(prefix: &str, failure: Failure) -> Self {
         Self::internal(format!("{prefix}{}", failure.message)).with_code(ErrorCode::of(&failure))
     }
 
@@ -111,7 +115,7 @@ impl HttpError {
 
     /// This error of a read that follows a committed write. Its own status and text could promise that nothing was
     /// written, and commands would repeat the write at another agent.
-    pub(crate) fn after_write(self) -> Self {
+    pub fn after_write(self) -> Self {
         Self::despite_write(format!(
             "the write was applied, but its result cannot be read back, so do not repeat it: {}",
             self.text
@@ -119,7 +123,7 @@ impl HttpError {
     }
 
     /// Status 500 for a request whose write was applied.
-    pub(crate) fn despite_write(text: impl Into<Cow<'static, str>>) -> Self {
+    pub fn despite_write(text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             follows_write: true,
             code: Some(ErrorCode::WriteApplied),

@@ -4,10 +4,7 @@
 
 use bytes::Bytes;
 use curia_fsm::{
-    acl::{PolicySet, RoleSet, TokenSet},
-    autopilot::AutopilotRequest,
     catalog::DeregisterRequest,
-    config::{ConfigRequest, ConfigVerb},
     queries::{QueryRequest, QueryVerb},
     records::RecordOp,
     sessions::{SessionRequest, SessionVerb},
@@ -17,9 +14,8 @@ use http::{HeaderMap, HeaderValue, Method};
 
 use crate::{
     endpoints::{
-        acl, agent, autopilot,
+        agent,
         catalog::{DeregisterBody, RegisterBody, check_registration},
-        config, coordinates,
         kv::{
             pages::{Page, cursor},
             watch::Begin,
@@ -37,7 +33,7 @@ use crate::{
 };
 
 /// Replaces the random id that a handler generates.
-const DRAWN_ID: &str = "11111111-2222-3333-4444-555555555555";
+pub const DRAWN_ID: &str = "11111111-2222-3333-4444-555555555555";
 
 /// The text of an error response.
 pub type Refused = String;
@@ -166,12 +162,15 @@ impl Endpoint {
     ];
 }
 
+/// Parses the body of an endpoint of `curia-admin`.
+pub type AdminParser = fn(Endpoint, &[u8]) -> Result<Option<RecordOp>, HttpError>;
+
 /// The command for a body, as its handler parses it; `None` for the agent's own endpoints, and if it depends on the
 /// state.
 ///
 /// # Errors
 /// A refusal.
-pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
+pub fn read(endpoint: Endpoint, body: &[u8], admin: AdminParser) -> Result<Option<Bytes>, Refused> {
     let json = json_text::valid_utf8(Bytes::copy_from_slice(body), RECORD_BODY_BYTES_MAX);
     let body = &json.map_err(text_of)?[..];
     tenant::only_in(body).map_err(text_of)?;
@@ -206,36 +205,7 @@ pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
             let op = SessionVerb::Create;
             RecordOp::Session(SessionRequest { op, session })
         }
-        Endpoint::Config => {
-            let entry = config::parse(body).map_err(text_of)?;
-            let op = ConfigVerb::Upsert;
-            RecordOp::ConfigEntry(ConfigRequest { op, entry })
-        }
-        Endpoint::Coordinate => RecordOp::Coordinates(coordinates::wanted(body).map_err(text_of)?),
         Endpoint::Txn => return txn::command(body).map(Some),
-        Endpoint::AclToken => {
-            let mut token = acl::request::token(body, true, 1 << 60).map_err(text_of)?;
-            if token.accessor_id.is_empty() {
-                token.accessor_id = DRAWN_ID.into();
-            }
-            RecordOp::AclTokenSet(TokenSet {
-                tokens: vec![token],
-                create: true,
-                ..TokenSet::default()
-            })
-        }
-        Endpoint::AclPolicy => {
-            let policies = vec![acl::request::policy(body).map_err(text_of)?];
-            let create = true;
-            RecordOp::AclPolicySet(PolicySet { policies, create })
-        }
-        Endpoint::AclRole => {
-            let roles = vec![acl::request::role(body).map_err(text_of)?];
-            let create = true;
-            RecordOp::AclRoleSet(RoleSet { roles, create })
-        }
-        Endpoint::AclBootstrap => return no_command(acl::request::bootstrap_secret(body)),
-        Endpoint::AclClone => return no_command(acl::request::description(body)),
         Endpoint::PreparedQuery => {
             let mut query = queries::wanted_query(body).map_err(text_of)?;
             query.id = DRAWN_ID.into();
@@ -243,15 +213,16 @@ pub fn read(endpoint: Endpoint, body: &[u8]) -> Result<Option<Bytes>, Refused> {
             let (op, query) = (QueryVerb::Create, query.record());
             RecordOp::PreparedQuery(QueryRequest { op, query })
         }
-        Endpoint::Autopilot => {
-            let config = autopilot::wanted(body).map_err(text_of)?;
-            RecordOp::Autopilot(AutopilotRequest { cas: false, config })
-        }
         Endpoint::AgentToken => {
             return no_command(agent::secret_in(&decode(body).map_err(text_of)?));
         }
         Endpoint::CheckUpdate => {
             return no_command(agent::status_in(&decode(body).map_err(text_of)?));
+        }
+        _ => {
+            return Ok(admin(endpoint, body)
+                .map_err(text_of)?
+                .map(|op| op.encode()));
         }
     };
     Ok(Some(op.encode()))

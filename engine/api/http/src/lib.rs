@@ -2,7 +2,8 @@
 //!
 //! HTTP/1.1, with one service per executor and one task per connection. Its only interface to the cluster is a
 //! [`Gateway`](curia_gateway::Gateway); tests substitute a map. Connections, keys, transactions and the native protocol
-//! are generic over it. All other endpoints use it behind `dyn`. Each folder imports only from the folders listed before it:
+//! are generic over it. All other endpoints use it behind `dyn`, and the rare ones are in `curia-admin`.
+//! Each folder imports only from the folders listed before it:
 //!
 //! ```text
 //! connection/   TCP and Unix listeners, sockets, timeouts, permits, the access log
@@ -19,6 +20,7 @@
 //! dispatch           a request -> the rules and the handler of its route
 //! error              status codes and error texts
 //! validate           the endpoints' validation, applied to commands of native clients
+//! support            what the handlers of `curia-admin` use
 //! fuzz               entry points for fuzzers
 //! ```
 //!
@@ -43,6 +45,7 @@ mod lookup;
 mod serve;
 mod serve_connection;
 mod serve_link;
+pub mod support;
 mod validate;
 
 pub use connection::{
@@ -51,7 +54,7 @@ pub use connection::{
     request_target::escaped as escaped_target,
     unix::{UnixListenError, UnixSocketFile, listen_after_predecessor},
 };
-pub use endpoints::{acl::management_token, kv::pages::PAGE_BYTES_MAX, routes::ROUTES};
+pub use endpoints::{kv::pages::PAGE_BYTES_MAX, routes::ROUTES};
 pub use error::{is_rejection, status_of};
 pub use handler::{
     admit::BeginAudit,

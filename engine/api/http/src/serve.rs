@@ -47,7 +47,7 @@ use crate::{
             request::NativeRequest,
         },
         request::{Outcome, Request},
-        route::{Family, Handler, Rest, Route, ServedBy, Target},
+        route::{CallHandler, Family, Handler, Rest, Route, ServedBy, Target},
         sweep::sweep_caches,
     },
     lookup,
@@ -95,8 +95,9 @@ impl NativeRequest<'_> {
 }
 
 impl<G: Gateway> HttpService<G> {
-    /// A service on `gateway`. Call it on the executor that will run it.
-    pub fn new(gateway: G, limits: HttpLimits) -> Self {
+    /// A service on `gateway`, in which `admin` answers the routes of `curia-admin`. Call it on the executor that will
+    /// run it.
+    pub fn new(gateway: G, limits: HttpLimits, admin: CallHandler) -> Self {
         let meter = gateway.meter();
         let load = Rc::new(Load::of(&meter));
         let info = gateway.info();
@@ -119,6 +120,7 @@ impl<G: Gateway> HttpService<G> {
             endpoints_filter: Default::default(),
             renewals: Default::default(),
             sender: Default::default(),
+            admin,
             uses_only_hyper: Cell::new(false),
             verifier: crate::handler::verifier::Verifier::new(),
             upstream: Default::default(),
@@ -128,6 +130,11 @@ impl<G: Gateway> HttpService<G> {
         curia_runtime::spawn_local(sweep_caches(Rc::downgrade(&context))).detach();
         curia_runtime::shares::start();
         Self(context)
+    }
+
+    /// What its handlers share.
+    pub fn context(&self) -> &Context {
+        self.0.erased()
     }
 
     /// Changes the limits, rules and metric settings for later requests. Timeouts do not change.

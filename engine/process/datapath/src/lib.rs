@@ -6,7 +6,9 @@
 //! Internal to curia: this API may change in any release.
 
 pub mod driver;
+pub mod link_routes;
 pub mod reply;
 pub mod routing;
 pub mod rpc;
+pub mod services;
 pub mod transport;

@@ -27,14 +27,16 @@ use curia_cluster::identity::DataDir;
 use curia_config::{AgentConfig, changes::InForce};
 use curia_datapath::{
     driver::{event_loop::EventLoop, status::StatusCache},
+    link_routes::InternalRoutes,
     routing::{
-        agent_rpc::AgentRpc, any_router::AnyRouter, client_router::ClientRouter,
-        http::send_metrics, process::Process, router::Router, upstream::Upstream,
+        agent_rpc::AgentRpc, any_router::AnyRouter, client_router::ClientRouter, process::Process,
+        router::Router, upstream::Upstream,
     },
     rpc::{
         listener::{Phase, RpcListener},
         upgrade,
     },
+    services,
     transport::{
         connection_limit::Clients,
         cross_core::{ChannelEnds, CoreChannels},
@@ -61,7 +63,6 @@ use socket2::Socket;
 use wire::{PeerSet, ShardId};
 
 use crate::{
-    link_routes::InternalRoutes,
     reload::Reload,
     signals::Signals,
     startup::{
@@ -73,7 +74,7 @@ use crate::{
         recover::{ExecutorSpec, Opened},
         systemd,
     },
-    wan::probes::Prober,
+    wan::{probes::Prober, routes::WanRoutes},
 };
 
 /// A connection from the standby to the agent, and the address of the client that it is for.
@@ -187,18 +188,24 @@ impl Executor {
         } else {
             AnyRouter::Server(router.clone())
         };
-        let service = HttpService::new(gateway.clone(), config.http);
-        service.audit_to(Arc::clone(&place.audit), core_channels.index());
-        match &gateway {
-            AnyRouter::Server(router) => service.set_wan(Rc::clone(router.wan())),
-            AnyRouter::Client(router) => service.forward_to(router.upstream().clone()),
-        }
+        let service = services::http_service(
+            &gateway,
+            config.http,
+            curia_admin::answer,
+            Arc::clone(&place.audit),
+            core_channels.index(),
+        );
         let forming = Phase::Forming(bootstrap_state.clone());
         let link_routes = Rc::new(InternalRoutes {
             router: router.clone(),
             service: service.clone(),
             acl_resolver: service.acl_resolver(),
-            prober: Rc::clone(&prober),
+            wan: Rc::new(WanRoutes {
+                router: router.clone(),
+                service: service.clone(),
+                acl_resolver: service.acl_resolver(),
+                prober: Rc::clone(&prober),
+            }),
         });
         core_channels.provide(&link_routes);
         let executor = Self {
@@ -314,7 +321,7 @@ impl Executor {
         let _balancing = curia_runtime::spawn_local(Rc::clone(&self).balance_http());
         let _watching = curia_runtime::spawn_local(Rc::clone(&self).reload_on_change());
         let _testing = curia_runtime::spawn_local(Rc::clone(&self).watch_own_address());
-        let _sending = curia_runtime::spawn_local(send_metrics(&self.service));
+        let _sending = curia_runtime::spawn_local(Rc::clone(&self).send_metrics());
         let _reporting = curia_runtime::spawn_local(Rc::clone(&self).report_ready());
         let result = match &self.gateway {
             AnyRouter::Client(router) => self.serve_as_client(router, mode_file).await,
@@ -360,6 +367,10 @@ impl Executor {
     fn enter(&self, phase: fn(&Self) -> Phase) {
         self.port.enter(phase(self));
         (self.core_channels).run_on_others(move |other: Rc<Self>| other.port.enter(phase(&other)));
+    }
+
+    async fn send_metrics(self: Rc<Self>) {
+        curia_admin::send_metrics(services::http_context(&self.service)).await;
     }
 
     async fn report_ready(self: Rc<Self>) {

@@ -1,14 +1,13 @@
 //! The agent process: startup, executors, leader tasks, and the tasks between datacenters.
 //!
 //! This crate opens the ports and the data directory, finds the cluster, and starts the tasks of `curia-datapath`
-//! on each executor.
+//! on each executor. It is optimised for size, so no frequent request may run code that is compiled here.
 //!
 //! Internal to curia: this API may change in any release.
 
 mod executor;
 mod ignored_settings;
 mod leader;
-mod link_routes;
 pub mod reload;
 mod signals;
 mod standby;

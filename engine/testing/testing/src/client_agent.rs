@@ -37,7 +37,11 @@ pub(crate) async fn start(server: &HttpService<Fake>) -> (SocketAddr, OwnedTask)
     let served = OwnedTask::spawn(served);
     let link = Link::over(near, "s1".into()).await.unwrap();
     link.open_compact_stream();
-    let agent = HttpService::new(Fake(Arc::default()), HttpLimits::default());
+    let agent = HttpService::new(
+        Fake(Arc::default()),
+        HttpLimits::default(),
+        curia_admin::answer,
+    );
     agent.forward_to(Rc::new(OneLink(link)));
     let listener = bind_exclusive("127.0.0.1:0".parse().unwrap(), "-http-port").unwrap();
     let address = listener.local_addr().unwrap();

@@ -86,7 +86,7 @@ impl Server {
             let listener = bind_exclusive("127.0.0.1:0".parse().unwrap(), "-http-port").unwrap();
             let address = listener.local_addr().unwrap();
             let mut acceptor = Acceptor::new(listener).unwrap();
-            let service = HttpService::new(Fake(state.clone()), limits);
+            let service = HttpService::new(Fake(state.clone()), limits, curia_admin::answer);
             if state.lock().unwrap().uses_only_hyper {
                 service.use_only_hyper();
             }

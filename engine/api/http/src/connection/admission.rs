@@ -103,10 +103,12 @@ impl Deref for Load {
 
 /// The class of a request for admission.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Demand {
+pub enum Demand {
     /// A short request whose body has at most this many bytes.
     Request(usize),
+    /// A read that waits for a change.
     BlockingQuery,
+    /// A response that lasts until its client ends it.
     Watch,
     /// The save or restore of a snapshot archive.
     Archive,

@@ -78,7 +78,7 @@ pub(crate) fn address_text(address: Option<SocketAddr>) -> String {
 }
 
 /// One client's socket, or one request of a link.
-pub(crate) struct Connection {
+pub struct Connection {
     transport: Transport,
     pub(crate) share: Share,
     clock: Rc<Cell<Tick>>,

@@ -88,7 +88,7 @@ pub(crate) async fn checks_in_state(call: &mut Call<'_>) -> Outcome {
 }
 
 /// The name in a path. An empty one is refused with the text `missing`.
-pub(super) fn named(argument: &str, missing: &'static str) -> Result<String, HttpError> {
+pub fn named(argument: &str, missing: &'static str) -> Result<String, HttpError> {
     match argument {
         "" => Err(HttpError::bad(missing)),
         given => Ok(given.to_owned()),

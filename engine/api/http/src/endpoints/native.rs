@@ -3,10 +3,9 @@
 use std::rc::Rc;
 
 use curia_gateway::Gateway;
-use http::{HeaderValue, StatusCode, Version, header};
+use http::{HeaderName, HeaderValue, StatusCode, Version, header};
 use wire::{Failure, FailureKind, Token, texts::NATIVE_UPGRADE};
 
-use super::raft::with_affiliation;
 use crate::{
     auth,
     error::HttpError,
@@ -18,6 +17,8 @@ use crate::{
     request::params::Params,
     response::reply::{Content, Reply},
 };
+
+const X_CURIA_AFFILIATION: HeaderName = HeaderName::from_static("x-curia-affiliation");
 
 pub(crate) async fn upgrade<G: Gateway>(
     context: &Rc<Context<G>>,
@@ -60,4 +61,17 @@ fn refusal(failure: Failure) -> HttpError {
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
     HttpError::new(status, failure.message)
+}
+
+/// Adds the header by which a client with several addresses keeps to one cluster.
+pub fn with_affiliation<G: Gateway>(gateway: &G, outcome: Outcome<G>) -> Outcome<G> {
+    let affiliation = gateway.affiliation();
+    let value = affiliation.and_then(|told| HeaderValue::try_from(told.encode()).ok());
+    match value {
+        Some(value) => {
+            let reply = outcome.unwrap_or_else(Reply::refusal);
+            Ok(reply.header(X_CURIA_AFFILIATION, value))
+        }
+        None => outcome,
+    }
 }

@@ -3,6 +3,9 @@
 //! A row has the rules of its group, except those that it lists after the handler. [`Route`] explains each rule.
 //! Permissions follow Consul's documentation. Nothing is served that the table does not list, and tests compare it with
 //! the OpenAPI description and with their own table of what each route does.
+//!
+//! A handler below `admin::` is in `curia-admin`, which depends on this crate. The rows are therefore macros, which both
+//! crates expand: this one for the rules and its own handlers, and that one for its handlers.
 
 use std::sync::LazyLock;
 
@@ -17,12 +20,7 @@ use curia_registry::local::Status;
 use curia_runtime::pacing::Work;
 use http::Method;
 
-use super::{
-    acl::{self, Object},
-    activity, agent, autopilot, catalog, cluster_events, config, coordinates, migration,
-    operator_kv, queries, raft, readiness, replication, sessions, snapshot, status, summaries,
-    survey, usage,
-};
+use super::{agent, catalog, migration, queries, sessions, snapshot};
 use crate::{
     auth::{
         AclFilter,
@@ -36,6 +34,7 @@ use crate::{
 /// Builds rows from `GROUP { "pattern" [METHODS] need => handler, rule: value, …; … }`.
 macro_rules! routes {
     (@handler $variant:ident) => { Handler::$variant };
+    (@handler admin::$($rest:tt)+) => { Handler::Call(|call| (call.context.admin)(call)) };
     (@handler $($function:ident)::+ $(($($argument:expr),+))?) => {
         Handler::Call(|call| Box::pin($($function)::+(call $($(, $argument)+)?)))
     };
@@ -54,54 +53,56 @@ macro_rules! routes {
     };
 }
 
-/// Every route that is served. A path without a placeholder has precedence, and otherwise the first match applies.
-pub static ROUTES: &[Route] = routes! {
+/// Passes the rows of [`ROUTES`] to the macro `$expand`.
+#[macro_export]
+#[rustfmt::skip]
+macro_rules! served_routes { ($expand:ident) => { $expand! {
     LOCAL {
         "/" [GET] Nothing => Root;
     }
     ACL {
-        "/v1/acl/auth-method" [PUT] ReadOrWrite(Acl) => acl::object(Object::Method), audit: Audit::Object("auth-method");
-        "/v1/acl/auth-method/{name}" [GET PUT DELETE] ReadOrWrite(Acl) => acl::object(Object::Method),
+        "/v1/acl/auth-method" [PUT] ReadOrWrite(Acl) => admin::acl::object(Object::Method), audit: Audit::Object("auth-method");
+        "/v1/acl/auth-method/{name}" [GET PUT DELETE] ReadOrWrite(Acl) => admin::acl::object(Object::Method),
             audit: Audit::Object("auth-method");
-        "/v1/acl/auth-methods" [GET] Global(Acl, Read) => acl::methods::list_methods;
-        "/v1/acl/binding-rule" [PUT] ReadOrWrite(Acl) => acl::object(Object::Rule), audit: Audit::Object("binding-rule");
-        "/v1/acl/binding-rule/{id}" [GET PUT DELETE] ReadOrWrite(Acl) => acl::object(Object::Rule),
+        "/v1/acl/auth-methods" [GET] Global(Acl, Read) => admin::acl::methods::list_methods;
+        "/v1/acl/binding-rule" [PUT] ReadOrWrite(Acl) => admin::acl::object(Object::Rule), audit: Audit::Object("binding-rule");
+        "/v1/acl/binding-rule/{id}" [GET PUT DELETE] ReadOrWrite(Acl) => admin::acl::object(Object::Rule),
             audit: Audit::Object("binding-rule");
-        "/v1/acl/binding-rules" [GET] Global(Acl, Read) => acl::methods::list_rules;
+        "/v1/acl/binding-rules" [GET] Global(Acl, Read) => admin::acl::methods::list_rules;
         // It works only once.
-        "/v1/acl/bootstrap" [PUT] Nothing => acl::bootstrap, audit: Audit::NewToken;
+        "/v1/acl/bootstrap" [PUT] Nothing => admin::acl::bootstrap, audit: Audit::NewToken;
         // The JWT, or the token that is deleted, is the credential.
-        "/v1/acl/login" [POST] Nothing => acl::login::login, audit: Audit::NewToken;
-        "/v1/acl/logout" [POST] Nothing => acl::login::logout, audit: Audit::Logout;
+        "/v1/acl/login" [POST] Nothing => admin::acl::login::login, audit: Audit::NewToken;
+        "/v1/acl/logout" [POST] Nothing => admin::acl::login::logout, audit: Audit::Logout;
         // With ACLs off, a client agent may still enforce the mode of a lost cluster, which only this route lowers.
-        "/v1/acl/mode" [GET PUT] Rule(permissions::acl_mode) => acl::mode::answer, needs_acls: false;
-        "/v1/acl/policies" [GET] Global(Acl, Read) => acl::list_policies;
-        "/v1/acl/policy" [PUT] ReadOrWrite(Acl) => acl::object(Object::Policy),
+        "/v1/acl/mode" [GET PUT] Rule(permissions::acl_mode) => admin::acl::mode::answer, needs_acls: false;
+        "/v1/acl/policies" [GET] Global(Acl, Read) => admin::acl::list_policies;
+        "/v1/acl/policy" [PUT] ReadOrWrite(Acl) => admin::acl::object(Object::Policy),
             audit: Audit::Object("policy"), replicated: POLICY;
-        "/v1/acl/policy/name/{name}" [GET] Global(Acl, Read) => acl::policy_by_name;
-        "/v1/acl/policy/{id}" [GET PUT DELETE] ReadOrWrite(Acl) => acl::object(Object::Policy),
+        "/v1/acl/policy/name/{name}" [GET] Global(Acl, Read) => admin::acl::policy_by_name;
+        "/v1/acl/policy/{id}" [GET PUT DELETE] ReadOrWrite(Acl) => admin::acl::object(Object::Policy),
             audit: Audit::Object("policy"), replicated: POLICY;
         // The status holds no secrets.
-        "/v1/acl/replication" [GET] Nothing => replication::acl_status;
-        "/v1/acl/role" [PUT] ReadOrWrite(Acl) => acl::object(Object::Role), audit: Audit::Object("role"), replicated: ROLE;
-        "/v1/acl/role/name/{name}" [GET] Global(Acl, Read) => acl::role_by_name;
-        "/v1/acl/role/{id}" [GET PUT DELETE] ReadOrWrite(Acl) => acl::object(Object::Role),
+        "/v1/acl/replication" [GET] Nothing => admin::replication::acl_status;
+        "/v1/acl/role" [PUT] ReadOrWrite(Acl) => admin::acl::object(Object::Role), audit: Audit::Object("role"), replicated: ROLE;
+        "/v1/acl/role/name/{name}" [GET] Global(Acl, Read) => admin::acl::role_by_name;
+        "/v1/acl/role/{id}" [GET PUT DELETE] ReadOrWrite(Acl) => admin::acl::object(Object::Role),
             audit: Audit::Object("role"), replicated: ROLE;
-        "/v1/acl/roles" [GET] Global(Acl, Read) => acl::list_roles;
-        "/v1/acl/templated-policies" [GET] Global(Acl, Read) => acl::templates::list;
-        "/v1/acl/templated-policy/name/{name}" [GET] Global(Acl, Read) => acl::templates::read;
+        "/v1/acl/roles" [GET] Global(Acl, Read) => admin::acl::list_roles;
+        "/v1/acl/templated-policies" [GET] Global(Acl, Read) => admin::acl::templates::list;
+        "/v1/acl/templated-policy/name/{name}" [GET] Global(Acl, Read) => admin::acl::templates::read;
         // A preview changes nothing.
-        "/v1/acl/templated-policy/preview/{name}" [POST] Global(Acl, Read) => acl::templates::render;
+        "/v1/acl/templated-policy/preview/{name}" [POST] Global(Acl, Read) => admin::acl::templates::render;
     }
     TOKENS {
-        "/v1/acl/token" [PUT] ReadOrWrite(Acl) => acl::object(Object::Token), audit: Audit::Object("token");
+        "/v1/acl/token" [PUT] ReadOrWrite(Acl) => admin::acl::object(Object::Token), audit: Audit::Object("token");
         // The token's secret is the credential.
-        "/v1/acl/token/self" [GET] Anyone => acl::own_token, audit: Audit::OwnToken, reveals_secrets: false;
-        "/v1/acl/token/{id}/clone" [PUT] Global(Acl, Write) => acl::object(Object::TokenClone),
+        "/v1/acl/token/self" [GET] Anyone => admin::acl::own_token, audit: Audit::OwnToken, reveals_secrets: false;
+        "/v1/acl/token/{id}/clone" [PUT] Global(Acl, Write) => admin::acl::object(Object::TokenClone),
             audit: Audit::Token, replicated: Some(Replicated::TokenClone);
-        "/v1/acl/token/{id}/explain" [GET] Global(Acl, Read) => acl::object(Object::TokenRules), audit: Audit::Token;
-        "/v1/acl/token/{id}" [GET PUT DELETE] ReadOrWrite(Acl) => acl::object(Object::Token), audit: Audit::Token;
-        "/v1/acl/tokens" [GET] Global(Acl, Read) => acl::list_tokens;
+        "/v1/acl/token/{id}/explain" [GET] Global(Acl, Read) => admin::acl::object(Object::TokenRules), audit: Audit::Token;
+        "/v1/acl/token/{id}" [GET PUT DELETE] ReadOrWrite(Acl) => admin::acl::object(Object::Token), audit: Audit::Token;
+        "/v1/acl/tokens" [GET] Global(Acl, Read) => admin::acl::list_tokens;
     }
     AGENT {
         "/v1/agent/check/deregister/{id}" [PUT] OwnCheck => agent::deregister_check, removes: true;
@@ -111,30 +112,30 @@ pub static ROUTES: &[Route] = routes! {
         "/v1/agent/check/update/{id}" [PUT] OwnCheck => agent::update_check(None), is_vital: true;
         "/v1/agent/check/warn/{id}" [PUT] OwnCheck => agent::update_check(Some(Status::Warning)), is_vital: true;
         "/v1/agent/checks" [GET] Filter(AclFilter::OwnChecks) => agent::checks;
-        "/v1/agent/connect/ca/roots" [GET] Nothing => agent::ca_roots;
-        "/v1/agent/force-leave/{node}" [PUT] Global(Operator, Write) => agent::membership::force_leave,
+        "/v1/agent/connect/ca/roots" [GET] Nothing => admin::agent::ca_roots;
+        "/v1/agent/force-leave/{node}" [PUT] Global(Operator, Write) => admin::agent::membership::force_leave,
             served_by: ServedBy::Server, leader: Leader::ForWrites, removes: true;
         "/v1/agent/health/service/id/{id}" [GET] OwnService(Read) => agent::health_by_id;
         "/v1/agent/health/service/name/{name}" [GET] Named(Service, Read) => agent::health_by_name;
-        "/v1/agent/host" [GET] Global(Operator, Read) => agent::host;
-        "/v1/agent/join/{address}" [PUT] OwnNode(Agent, Write) => agent::membership::join, family: Family::Join;
-        "/v1/agent/leave" [PUT] OwnNode(Agent, Write) => agent::membership::leave;
+        "/v1/agent/host" [GET] Global(Operator, Read) => admin::agent::host;
+        "/v1/agent/join/{address}" [PUT] OwnNode(Agent, Write) => admin::agent::membership::join, family: Family::Join;
+        "/v1/agent/leave" [PUT] OwnNode(Agent, Write) => admin::agent::membership::leave;
         "/v1/agent/maintenance" [PUT] OwnNode(Node, Write) => agent::maintain_node;
-        "/v1/agent/members" [GET] Filter(AclFilter::Members) => agent::list_members, served_by: ServedBy::ServerOrAgent;
-        "/v1/agent/metrics" [GET] OwnNode(Agent, Read) => agent::metrics::answer;
-        "/v1/agent/metrics/stream" [GET] OwnNode(Agent, Read) => agent::metrics::streamed;
-        "/v1/agent/monitor" [GET] OwnNode(Agent, Read) => agent::monitor::answer;
+        "/v1/agent/members" [GET] Filter(AclFilter::Members) => admin::agent::list_members, served_by: ServedBy::ServerOrAgent;
+        "/v1/agent/metrics" [GET] OwnNode(Agent, Read) => admin::agent::metrics::answer;
+        "/v1/agent/metrics/stream" [GET] OwnNode(Agent, Read) => admin::agent::metrics::streamed;
+        "/v1/agent/monitor" [GET] OwnNode(Agent, Read) => admin::agent::monitor::answer;
         // A probe has no token.
-        "/v1/agent/ready" [GET] Nothing => readiness::answer;
-        "/v1/agent/reload" [PUT] OwnNode(Agent, Write) => agent::reload, decisive: &[];
-        "/v1/agent/self" [GET] OwnNode(Agent, Read) => agent::describe;
+        "/v1/agent/ready" [GET] Nothing => admin::readiness::answer;
+        "/v1/agent/reload" [PUT] OwnNode(Agent, Write) => admin::agent::reload, decisive: &[];
+        "/v1/agent/self" [GET] OwnNode(Agent, Read) => admin::agent::describe;
         "/v1/agent/service/deregister/{id}" [PUT] OwnService(Write) => agent::deregister_service, removes: true;
         "/v1/agent/service/maintenance/{id}" [PUT] OwnService(Write) => agent::maintain_service;
         "/v1/agent/service/register" [PUT] Registration => agent::register_service;
         "/v1/agent/service/{id}" [GET] Filter(AclFilter::OwnService) => agent::service;
         "/v1/agent/services" [GET] Filter(AclFilter::OwnServices) => agent::services;
         "/v1/agent/token/{kind}" [PUT] OwnNode(Agent, Write) => agent::set_token, audit: Audit::HideUuids;
-        "/v1/agent/version" [GET] Nothing => agent::version;
+        "/v1/agent/version" [GET] Nothing => admin::agent::version;
     }
     CATALOG {
         "/v1/catalog/connect/{service}" [GET] Filter(AclFilter::ServiceRows) => catalog::service(true);
@@ -148,14 +149,14 @@ pub static ROUTES: &[Route] = routes! {
         "/v1/catalog/services" [GET] Filter(AclFilter::ServiceNames) => catalog::ask(About::Services);
     }
     CONFIG {
-        "/v1/config" [PUT] Command => config::put;
-        "/v1/config/{kind}" [GET DELETE] Rule(permissions::config_entry) => config::get_or_delete;
+        "/v1/config" [PUT] Command => admin::config::put;
+        "/v1/config/{kind}" [GET DELETE] Rule(permissions::config_entry) => admin::config::get_or_delete;
     }
     COORDINATE {
-        "/v1/coordinate/datacenters" [GET] Nothing => coordinates::datacenters;
-        "/v1/coordinate/node/{node}" [GET] Named(Node, Read) => coordinates::node;
-        "/v1/coordinate/nodes" [GET] Filter(AclFilter::Nodes) => coordinates::nodes;
-        "/v1/coordinate/update" [PUT] Command => coordinates::update;
+        "/v1/coordinate/datacenters" [GET] Nothing => admin::coordinates::datacenters;
+        "/v1/coordinate/node/{node}" [GET] Named(Node, Read) => admin::coordinates::node;
+        "/v1/coordinate/nodes" [GET] Filter(AclFilter::Nodes) => admin::coordinates::nodes;
+        "/v1/coordinate/update" [PUT] Command => admin::coordinates::update;
     }
     EVENT {
         "/v1/event/fire/{name}" [PUT] Named(Event, Write) => agent::fire_event;
@@ -171,8 +172,8 @@ pub static ROUTES: &[Route] = routes! {
     }
     // The handler filters the rows before it counts them.
     SUMMARIES {
-        "/v1/internal/ui/nodes" [GET] Anyone => summaries::answer(summaries::Of::Nodes);
-        "/v1/internal/ui/services" [GET] Anyone => summaries::answer(summaries::Of::Services);
+        "/v1/internal/ui/nodes" [GET] Anyone => admin::summaries::answer(summaries::Of::Nodes);
+        "/v1/internal/ui/services" [GET] Anyone => admin::summaries::answer(summaries::Of::Services);
     }
     // The handler authorizes the key.
     RECORDS {
@@ -183,20 +184,20 @@ pub static ROUTES: &[Route] = routes! {
         "/v1/native" [GET] Nothing => Native;
     }
     AUTOPILOT {
-        "/v1/operator/autopilot/configuration" [GET PUT] ReadOrWrite(Operator) => autopilot::get_or_set;
-        "/v1/operator/autopilot/health" [GET] Global(Operator, Read) => autopilot::health::health;
-        "/v1/operator/autopilot/may-stop" [GET] Global(Operator, Read) => autopilot::health::may_stop;
-        "/v1/operator/autopilot/state" [GET] Global(Operator, Read) => autopilot::state::answer;
+        "/v1/operator/autopilot/configuration" [GET PUT] ReadOrWrite(Operator) => admin::autopilot::get_or_set;
+        "/v1/operator/autopilot/health" [GET] Global(Operator, Read) => admin::autopilot::health::health;
+        "/v1/operator/autopilot/may-stop" [GET] Global(Operator, Read) => admin::autopilot::health::may_stop;
+        "/v1/operator/autopilot/state" [GET] Global(Operator, Read) => admin::autopilot::state::answer;
     }
     MONITORING {
         // The handler also filters the clients by `node:read`.
-        "/v1/operator/clients" [GET] Global(Operator, Read) => survey::clients, work: Work::Read;
-        "/v1/operator/events" [GET] Global(Operator, Read) => cluster_events::answer;
+        "/v1/operator/clients" [GET] Global(Operator, Read) => admin::survey::clients, work: Work::Read;
+        "/v1/operator/events" [GET] Global(Operator, Read) => admin::cluster_events::answer;
     }
     // The handlers authorize the key or prefix as `/v1/kv/` does.
     OPERATOR_KV {
-        "/v1/operator/kv/history" [GET] Anyone => operator_kv::history::answer;
-        "/v1/operator/kv/usage" [GET] Anyone => operator_kv::usage::answer;
+        "/v1/operator/kv/history" [GET] Anyone => admin::operator_kv::history::answer;
+        "/v1/operator/kv/usage" [GET] Anyone => admin::operator_kv::usage::answer;
     }
     // They need what a restore needs.
     MIGRATION {
@@ -207,23 +208,23 @@ pub static ROUTES: &[Route] = routes! {
         "/v1/operator/migration/status" [GET] Global(Acl, Write) => migration::status;
     }
     CLUSTER {
-        "/v1/operator/raft/activity" [GET] Global(Operator, Read) => activity::answer, leader: Leader::ForWrites;
-        "/v1/operator/raft/configuration" [GET] Global(Operator, Read) => raft::configuration;
-        "/v1/operator/raft/peer" [DELETE] Global(Operator, Write) => raft::remove_peer;
-        "/v1/operator/raft/transfer-leader" [POST] Global(Operator, Write) => raft::transfer_leader;
+        "/v1/operator/raft/activity" [GET] Global(Operator, Read) => admin::activity::answer, leader: Leader::ForWrites;
+        "/v1/operator/raft/configuration" [GET] Global(Operator, Read) => admin::raft::configuration;
+        "/v1/operator/raft/peer" [DELETE] Global(Operator, Write) => admin::raft::remove_peer;
+        "/v1/operator/raft/transfer-leader" [POST] Global(Operator, Write) => admin::raft::transfer_leader;
     }
     // The handler also requires `acl`.
     REPLICATION {
-        "/v1/operator/replication" [GET] Global(Operator, Read) => replication::answer(Read);
-        "/v1/operator/replication/confirm" [PUT] Global(Operator, Write) => replication::answer(Write);
+        "/v1/operator/replication" [GET] Global(Operator, Read) => admin::replication::answer(Read);
+        "/v1/operator/replication/confirm" [PUT] Global(Operator, Write) => admin::replication::answer(Write);
     }
     MONITORING {
-        "/v1/operator/servers" [GET] Global(Operator, Read) => survey::servers;
-        "/v1/operator/status" [GET] Global(Operator, Read) => status::answer, family: Family::Status;
-        "/v1/operator/top" [GET] Global(Operator, Read) => survey::top;
+        "/v1/operator/servers" [GET] Global(Operator, Read) => admin::survey::servers;
+        "/v1/operator/status" [GET] Global(Operator, Read) => admin::status::answer, family: Family::Status;
+        "/v1/operator/top" [GET] Global(Operator, Read) => admin::survey::top;
     }
     RECORDS {
-        "/v1/operator/usage" [GET] Global(Operator, Read) => usage::answer, is_rated: false;
+        "/v1/operator/usage" [GET] Global(Operator, Read) => admin::usage::answer, is_rated: false;
     }
     // A read's handler authorizes the query that it finds.
     QUERY {
@@ -236,7 +237,7 @@ pub static ROUTES: &[Route] = routes! {
         "/v1/session/create" [PUT] Command => sessions::create;
         "/v1/session/destroy/{id}" [PUT] Command => sessions::destroy, removes: true;
         // The handler filters the sessions and their keys.
-        "/v1/session/ended" [GET] Anyone => sessions::ended::answer, leader: Leader::Never;
+        "/v1/session/ended" [GET] Anyone => admin::ended_sessions::answer, leader: Leader::Never;
         "/v1/session/info/{id}" [GET] Filter(AclFilter::Sessions) => sessions::info;
         "/v1/session/list" [GET] Filter(AclFilter::Sessions) => sessions::list;
         "/v1/session/node/{node}" [GET] Filter(AclFilter::Sessions) => sessions::of_node;
@@ -247,28 +248,36 @@ pub static ROUTES: &[Route] = routes! {
         "/v1/snapshot" [GET PUT] Global(Acl, Write) => snapshot::answer;
     }
     CLUSTER {
-        "/v1/status/leader" [GET] Nothing => raft::leader;
-        "/v1/status/peers" [GET] Nothing => raft::peers;
+        "/v1/status/leader" [GET] Nothing => admin::raft::leader;
+        "/v1/status/peers" [GET] Nothing => admin::raft::peers;
         // The handler authorizes each operation, and applies the rate limit once it has parsed them.
         "/v1/txn" [PUT] Nothing => Txn, family: Family::Txn;
     }
     LOCAL {
         "/ui/{file}" [GET] Nothing => Dashboard, audit: Audit::HideUuids;
     }
-};
+} } }
 
-/// The paths that end before a placeholder, and are not answered as if it were empty. They are not documented.
-pub(crate) static TRUNCATED: &[Route] = routes! {
+/// As `served_routes`, for the paths that end before a placeholder and are not answered as if it were empty.
+#[macro_export]
+#[rustfmt::skip]
+macro_rules! truncated_routes { ($expand:ident) => { $expand! {
     ACL {
-        "/v1/acl/policy/name" [GET] Global(Acl, Read) => acl::refuse_name_as_id("policy");
-        "/v1/acl/role/name" [GET] Global(Acl, Read) => acl::refuse_name_as_id("role");
+        "/v1/acl/policy/name" [GET] Global(Acl, Read) => admin::acl::refuse_name_as_id("policy");
+        "/v1/acl/role/name" [GET] Global(Acl, Read) => admin::acl::refuse_name_as_id("role");
     }
     AGENT {
-        "/v1/agent/force-leave" [PUT] Global(Operator, Write) => agent::membership::force_leave;
+        "/v1/agent/force-leave" [PUT] Global(Operator, Write) => admin::agent::membership::force_leave;
         "/v1/agent/health/service/id" [GET] Global(Operator, Write) => agent::health_by_id;
         "/v1/agent/health/service/name" [GET] Global(Operator, Write) => agent::health_by_name;
     }
-};
+} } }
+
+/// Every route that is served. A path without a placeholder has precedence, and otherwise the first match applies.
+pub static ROUTES: &[Route] = served_routes!(routes);
+
+/// The routes of truncated paths. They are not documented.
+pub(crate) static TRUNCATED: &[Route] = truncated_routes!(routes);
 
 /// The groups that own all paths at and below their pattern. An unknown one has the group's rules, and no method.
 pub(crate) static FAMILIES: &[Route] = &[
@@ -373,6 +382,6 @@ pub(crate) fn timer_labels(route: &Route) -> impl Iterator<Item = (&'static str,
 }
 
 /// All timers, in the order of their figures.
-pub(crate) fn timers() -> impl Iterator<Item = Timer> {
+pub fn timers() -> impl Iterator<Item = Timer> {
     metrics::timers(&TIMER_LABELS)
 }

@@ -1,23 +1,21 @@
-//! `/v1/operator/status`: the verdict on the cluster, with its problems and each server's figures.
+//! `/v1/operator/status` at the agents that cannot give the verdict: client agents and outdated servers.
 
-use curia_acl::{Access, Resource};
 use curia_gateway::AgentProcess;
-use curia_membership::{
-    status::{Observation, Status, assess},
-    survey::Topic,
-};
+use curia_membership::status::Status;
 use http::{HeaderName, HeaderValue, StatusCode};
 
-use super::{agent::info::document, survey::survey};
 use crate::{
     error::HttpError,
     handler::{
-        call::{Call, Outcome},
+        call::Outcome,
         forward::{Destination, relay},
         request::Request,
     },
     request::{body::Upload, params::Params},
-    response::reply::{Content, Reply},
+    response::{
+        json::document,
+        reply::{Content, Reply},
+    },
 };
 
 /// Longest status that a client agent reads, bytes. That of the largest cluster has a fraction of it.
@@ -29,19 +27,6 @@ const X_CURIA_OUTDATED: HeaderName = HeaderName::from_static("x-curia-outdated")
 /// whose remedy would make a second cluster of it.
 pub(crate) fn refusal_of_outdated_server(error: HttpError) -> Outcome {
     Ok(Reply::refusal(error).header(X_CURIA_OUTDATED, HeaderValue::from_static("true")))
-}
-
-pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
-    call.acquire(false)?;
-    let sees_accessors = call
-        .principal()
-        .await?
-        .may(Resource::Acl, b"", Access::Read);
-    let reports = survey::<Observation>(&call.context.gateway, Topic::Status).await?;
-    let members = Vec::from_iter(reports.answered.into_iter().map(|(_, member)| member));
-    let status = assess(&call.context.info.node_name, &members, sees_accessors);
-    let style = call.context.style(call.params.pretty);
-    Ok(Reply::json(Content::Whole(document(&status, style))))
 }
 
 /// Gets the status from a server, which also authorizes the request, and adds this client agent's own problems.

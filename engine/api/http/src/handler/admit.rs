@@ -83,7 +83,7 @@ pub(crate) struct Incoming<'r> {
 }
 
 /// A request that is being answered. Dropping it records that its client has gone.
-pub(crate) struct Admitted {
+pub struct Admitted {
     context: Rc<Shared>,
     class: Class,
     /// The request's permit, once it has one. [`Self::finish`] passes it on to the response.
@@ -315,7 +315,7 @@ impl Admitted {
     }
 
     /// Notes the result of a command.
-    pub(crate) fn note_result(&self, result: &Result<Written, Failure>) {
+    pub fn note_result(&self, result: &Result<Written, Failure>) {
         self.note(audit::effect_of(result));
     }
 

@@ -54,16 +54,17 @@ pub(crate) const RECORD_BODY_BYTES_MAX: usize = 512 * 1024;
 const GONE_GRACE: Duration = Duration::from_secs(1);
 
 /// One request about records.
-pub(crate) struct Call<'c> {
+pub struct Call<'c> {
     pub(crate) request: &'c Request<'c>,
-    pub(crate) params: Params<'c>,
+    /// Its query string.
+    pub params: Params<'c>,
     pub(crate) body: &'c mut Upload,
     /// The permission that the endpoint requires.
     pub(crate) need: Permission<'c>,
     /// The caller, once resolved.
-    pub(crate) principal: Option<Principal>,
+    pub principal: Option<Principal>,
     /// Set by the ACL filter: something was removed, and the response must say so.
-    pub(crate) acl_filtered: Cell<Option<bool>>,
+    pub acl_filtered: Cell<Option<bool>>,
 }
 
 impl<'c> Deref for Call<'c> {
@@ -76,12 +77,12 @@ impl<'c> Deref for Call<'c> {
 
 impl<'c> Call<'c> {
     /// The decoded text in the placeholder of the route; empty if it has none.
-    pub(crate) fn argument(&self) -> &'c str {
+    pub fn argument(&self) -> &'c str {
         self.request.target.argument().unwrap_or_default()
     }
 
     /// The response to a method that is not in `allowed`.
-    pub(crate) fn refuse_other_methods(&self, allowed: &[Method]) -> Option<Reply<DynRows>> {
+    pub fn refuse_other_methods(&self, allowed: &[Method]) -> Option<Reply<DynRows>> {
         not_allowed(&self.parts.method, allowed)
     }
 
@@ -91,12 +92,12 @@ impl<'c> Call<'c> {
     }
 
     /// Reads a JSON body.
-    pub(crate) async fn body(&mut self) -> Result<Bytes, HttpError> {
+    pub async fn body(&mut self) -> Result<Bytes, HttpError> {
         self.body_within(RECORD_BODY_BYTES_MAX).await
     }
 
     /// The same for a body of at most `max` bytes.
-    pub(crate) async fn body_within(&mut self, max: usize) -> Result<Bytes, HttpError> {
+    pub async fn body_within(&mut self, max: usize) -> Result<Bytes, HttpError> {
         let limit = BodyLimit::fixed(max);
         let body = json_text::valid_utf8(self.request.read_body(self.body, limit).await?, max)?;
         if let Some(complexity) = Complexity::of_json(&body) {
@@ -130,7 +131,7 @@ impl<'c> Call<'c> {
     }
 
     /// Checks the permission that the path alone determines.
-    pub(crate) async fn check_path(&mut self) -> Result<(), HttpError> {
+    pub async fn check_path(&mut self) -> Result<(), HttpError> {
         if !self.context.acl_resolver.is_enabled() || self.need == Permission::Nothing {
             return Ok(());
         }
@@ -165,7 +166,7 @@ impl<'c> Call<'c> {
     }
 
     /// The caller, resolved once.
-    pub(crate) async fn principal(&mut self) -> Result<Principal, HttpError> {
+    pub async fn principal(&mut self) -> Result<Principal, HttpError> {
         if let Some(principal) = &self.principal {
             return Ok(principal.clone());
         }
@@ -176,13 +177,13 @@ impl<'c> Call<'c> {
     }
 
     /// The caller, resolved again after a wait.
-    pub(crate) async fn principal_now(&mut self) -> Result<Principal, HttpError> {
+    pub async fn principal_now(&mut self) -> Result<Principal, HttpError> {
         self.principal = None;
         self.principal().await
     }
 
     /// The token in the request; empty with ACLs disabled.
-    pub(crate) fn presented_token(&self) -> &str {
+    pub fn presented_token(&self) -> &str {
         match self.context.acl_resolver.enabled() {
             Some(_) => {
                 auth::presented_token(&self.parts.headers, self.params.get("token")).unwrap_or("")
@@ -192,7 +193,7 @@ impl<'c> Call<'c> {
     }
 
     /// The request's token, else the default or anonymous one; empty with ACLs disabled.
-    pub(crate) fn secret(&self) -> Cow<'_, str> {
+    pub fn secret(&self) -> Cow<'_, str> {
         let presented_token = auth::presented_token(&self.parts.headers, self.params.get("token"));
         match self.context.acl_resolver.enabled() {
             Some(acl_resolver) => acl_resolver.token_of(presented_token),
@@ -202,7 +203,7 @@ impl<'c> Call<'c> {
 
     /// Applies the ACL filter to a result. After a wait the caller is authorized again, because its permissions may
     /// have changed. `question` is the query of a result that may be long.
-    pub(crate) async fn acl_filtered(
+    pub async fn acl_filtered(
         &mut self,
         waited: bool,
         mut text: JsonStream,
@@ -242,19 +243,19 @@ impl<'c> Call<'c> {
     }
 
     /// Reads and decodes a JSON body.
-    pub(crate) async fn json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, HttpError> {
+    pub async fn json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, HttpError> {
         decode(&self.body().await?)
     }
 
     /// Runs a query with the request's consistency mode and wait.
-    pub(crate) async fn read(&mut self, question: RecordQuery) -> Outcome {
+    pub async fn read(&mut self, question: RecordQuery) -> Outcome {
         let asked = ReadOptions::parse(&self.params)?;
         let (meta, text) = self.ask_list(asked, question).await?;
         Ok(Reply::json(self.content(text).await?).meta(meta))
     }
 
     /// Runs a query, and returns its metadata and its whole compact result.
-    pub(crate) async fn ask(
+    pub async fn ask(
         &mut self,
         asked: ReadOptions,
         question: RecordQuery,
@@ -264,7 +265,7 @@ impl<'c> Call<'c> {
     }
 
     /// As [`Self::ask`], for a result of any length.
-    pub(crate) async fn ask_list(
+    pub async fn ask_list(
         &mut self,
         asked: ReadOptions,
         question: RecordQuery,
@@ -307,7 +308,7 @@ impl<'c> Call<'c> {
     }
 
     /// Commits and applies a command. `prefix` precedes the reason of a refusal; Consul's endpoints differ in it.
-    pub(crate) async fn write(
+    pub async fn write(
         &mut self,
         op: &RecordOp,
         prefix: &'static str,
@@ -317,10 +318,7 @@ impl<'c> Call<'c> {
     }
 
     /// As [`Self::write`]. The inner error is the state machine's refusal.
-    pub(crate) async fn apply(
-        &mut self,
-        op: &RecordOp,
-    ) -> Result<Result<Written, Failure>, HttpError> {
+    pub async fn apply(&mut self, op: &RecordOp) -> Result<Result<Written, Failure>, HttpError> {
         self.begin_write(op)?;
         self.authorize(op).await?;
         self.commit(op).await
@@ -359,10 +357,7 @@ impl<'c> Call<'c> {
     }
 
     /// A result in the requested style. A short or cached one is sent whole, a longer one is streamed.
-    pub(crate) async fn content(
-        &self,
-        mut text: JsonStream,
-    ) -> Result<Content<DynRows>, HttpError> {
+    pub async fn content(&self, mut text: JsonStream) -> Result<Content<DynRows>, HttpError> {
         let listing = self.listing(&mut text).await?;
         let style = self.context.style(self.params.pretty);
         if let Some(shared) = listing.and_then(|it| it.shared_text())
@@ -389,7 +384,7 @@ impl<'c> Call<'c> {
     }
 
     /// As [`JsonStream::listing`].
-    pub(crate) async fn listing<'t>(
+    pub async fn listing<'t>(
         &self,
         text: &'t mut JsonStream,
     ) -> Result<Option<&'t mut Listing>, HttpError> {
@@ -399,8 +394,8 @@ impl<'c> Call<'c> {
         }
     }
 
-    /// Buffers up to [`WHOLE_BYTES_MAX`] of a result, or one piece if memory is short. Returns whether that is all.
-    pub(crate) async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
+    /// Buffers up to `WHOLE_BYTES_MAX` of a result, or one piece if memory is short. Returns whether that is all.
+    pub async fn gather(&self, text: &mut JsonStream) -> Result<bool, HttpError> {
         if text.is_whole() {
             return Ok(true);
         }
@@ -415,10 +410,7 @@ impl<'c> Call<'c> {
     }
 
     /// Stops `work` when the client disconnects: a filter that matches nothing scans every row before the response.
-    pub(crate) async fn unless_gone<T>(
-        &self,
-        work: impl Future<Output = T>,
-    ) -> Result<T, HttpError> {
+    pub async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, HttpError> {
         let gone = async {
             self.connection.ended().await;
             sleep(GONE_GRACE).await;
@@ -428,12 +420,12 @@ impl<'c> Call<'c> {
     }
 
     /// A compact document in the requested style.
-    pub(crate) fn styled(&self, compact: Bytes) -> Bytes {
+    pub fn styled(&self, compact: Bytes) -> Bytes {
         json::styled(compact, self.context.style(self.params.pretty))
     }
 
     /// What a streamed response depends on.
-    pub(crate) fn lifeline(&self) -> Lifeline<DynGateway> {
+    pub fn lifeline(&self) -> Lifeline<DynGateway> {
         Lifeline {
             connection: Rc::clone(self.connection),
             stopping: Rc::clone(&self.context.stopping),
@@ -464,7 +456,7 @@ fn timed(op: &RecordOp) -> Option<Timed> {
 }
 
 /// Decodes a JSON body, with Consul's error text.
-pub(crate) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
+pub fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
     lenient_json::from_slice(body)
         .map_err(|error| HttpError::bad(format!("Request decode failed: {error}")))
 }

@@ -22,7 +22,7 @@ use wire::QueryBody;
 use super::{
     forward::Destination,
     native::NativeService,
-    route::{Audit, Family, Leader, Route, Target},
+    route::{Audit, CallHandler, Family, Leader, Route, Target},
 };
 use crate::{
     auth::{AclResolver, Purpose},
@@ -35,9 +35,10 @@ use crate::{
     response::{gzip::Gzip, json::Style, send::Sender, streams::Stopping},
 };
 
-/// The [`Shared`] state with a gateway: of its own type on the hot paths, and otherwise behind `dyn`.
-pub(crate) struct Context<G: Gateway = DynGateway> {
-    pub(crate) gateway: G,
+/// The shared state with a gateway: of its own type on the hot paths, and otherwise behind `dyn`.
+pub struct Context<G: Gateway = DynGateway> {
+    /// The way to the cluster.
+    pub gateway: G,
     pub(super) shared: Rc<Shared>,
     /// Serves the connections that upgrade to the native protocol.
     pub(crate) native: OnceCell<NativeService<G>>,
@@ -53,19 +54,19 @@ impl<G: Gateway> Deref for Context<G> {
 }
 
 /// The state that does not depend on the gateway's type.
-pub(crate) struct Shared {
-    pub(crate) info: ServerInfo,
+pub struct Shared {
+    pub info: ServerInfo,
     /// These may change while the server runs.
     pub(crate) limits: Cell<HttpLimits>,
     pub(crate) rules: RefCell<Rc<HttpRules>>,
-    pub(crate) telemetry: RefCell<TelemetryOptions>,
-    pub(crate) node_meta: RefCell<BTreeMap<String, String>>,
+    pub telemetry: RefCell<TelemetryOptions>,
+    pub node_meta: RefCell<BTreeMap<String, String>>,
     pub(crate) load: Rc<Load>,
-    pub(crate) meter: Meter,
+    pub meter: Meter,
     pub(crate) connections: Rc<Connections>,
-    pub(crate) acl_resolver: Rc<AclResolver>,
+    pub acl_resolver: Rc<AclResolver>,
     /// Set in every agent, because a reload can enable the audit log.
-    pub(crate) auditor: OnceCell<Rc<Auditor>>,
+    pub auditor: OnceCell<Rc<Auditor>>,
     pub(crate) stopping: Rc<Stopping>,
     pub(crate) gzip: Gzip,
     /// Shared with DNS. A server has only the results that DNS keeps for an outage in it.
@@ -74,13 +75,15 @@ pub(crate) struct Shared {
     pub(crate) endpoints_filter: EndpointsFilter,
     pub(crate) renewals: RenewalBatches,
     pub(crate) sender: Sender,
+    /// Answers the routes whose handler is in `curia-admin`.
+    pub(crate) admin: CallHandler,
     /// Set by tests only.
     pub(crate) uses_only_hyper: Cell<bool>,
-    pub(crate) verifier: super::verifier::Verifier,
+    pub verifier: super::verifier::Verifier,
     /// On a client agent: the servers that answer all requests except local ones.
     pub(crate) upstream: OnceCell<Destination>,
     /// On a server: the other datacenters.
-    pub(crate) wan: OnceCell<Rc<Wan>>,
+    pub wan: OnceCell<Rc<Wan>>,
 }
 
 /// In a request's extensions: a client agent answers a DNS query with it.
@@ -178,17 +181,15 @@ impl<G: Gateway> Context<G> {
     }
 
     /// Indented when asked for, and always with `-dev`.
-    pub(crate) fn style(&self, pretty: bool) -> Style {
+    pub fn style(&self, pretty: bool) -> Style {
         match pretty || self.info.dev_mode {
             true => Style::Pretty,
             false => Style::Compact,
         }
     }
 
-    pub(crate) async fn status(
-        &self,
-        freshness: Freshness,
-    ) -> Result<wire::ClusterStatus, HttpError> {
+    /// The status of the cluster, as fresh as asked.
+    pub async fn status(&self, freshness: Freshness) -> Result<wire::ClusterStatus, HttpError> {
         let answer = reads::fresh(&self.gateway, freshness, QueryBody::Status).await?;
         match answer.body {
             AnswerBody::Status(status) => Ok(status),

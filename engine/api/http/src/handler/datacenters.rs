@@ -102,8 +102,8 @@ pub(super) fn target(path: &str, query: Option<&str>) -> String {
 }
 
 impl Call<'_> {
-    /// [`forward`] for a request whose `body` has been read.
-    pub(crate) async fn forward(&mut self, body: Bytes, datacenter: &str) -> Outcome {
+    /// Forwards a request whose `body` has been read to `datacenter`.
+    pub async fn forward(&mut self, body: Bytes, datacenter: &str) -> Outcome {
         self.body.unread(body);
         forward_erased(self.request, self.body, datacenter).await
     }
@@ -111,7 +111,7 @@ impl Call<'_> {
 
 impl<G: Gateway> Context<G> {
     /// The token that a request stands for in another datacenter, which may have ACLs even if this one has not.
-    pub(crate) fn token(&self, parts: &Parts, params: &Params<'_>) -> String {
+    pub fn token(&self, parts: &Parts, params: &Params<'_>) -> String {
         let default = || self.info.tokens.as_ref()?.now().default;
         match auth::presented_token(&parts.headers, params.get("token")) {
             Some(token) => token.to_owned(),
@@ -122,7 +122,7 @@ impl<G: Gateway> Context<G> {
     }
 
     /// The known datacenters, this one first and the others by distance.
-    pub(crate) fn datacenters(&self) -> Vec<String> {
+    pub fn datacenters(&self) -> Vec<String> {
         match self.wan.get() {
             Some(wan) => wan.state.pool().datacenters(),
             None => vec![self.info.datacenter.clone()],

@@ -32,15 +32,15 @@ use crate::{
 };
 
 /// The result of a handler.
-pub(crate) type Outcome<G = DynGateway> = Result<Reply<<G as ClusterRequests>::Rows>, HttpError>;
+pub type Outcome<G = DynGateway> = Result<Reply<<G as ClusterRequests>::Rows>, HttpError>;
 
 /// A request that is being handled. Its endpoint acquires a permit before it reads the body or asks the cluster.
-pub(crate) struct Request<'r, G: Gateway = DynGateway> {
-    pub(crate) context: &'r Context<G>,
-    pub(crate) connection: &'r Rc<Connection>,
-    pub(crate) parts: &'r Parts,
-    pub(crate) target: &'r Target<'r>,
-    pub(crate) admitted: &'r Admitted,
+pub struct Request<'r, G: Gateway = DynGateway> {
+    pub context: &'r Context<G>,
+    pub connection: &'r Rc<Connection>,
+    pub parts: &'r Parts,
+    pub target: &'r Target<'r>,
+    pub admitted: &'r Admitted,
 }
 
 impl<'r, G: Gateway> Request<'r, G> {
@@ -56,7 +56,7 @@ impl<'r, G: Gateway> Request<'r, G> {
     }
 
     /// Resolves the request's token.
-    pub(crate) fn resolve_token<'a>(
+    pub fn resolve_token<'a>(
         &'a self,
         params: &'a Params<'_>,
     ) -> impl Future<Output = Result<Principal, HttpError>> {
@@ -79,17 +79,17 @@ impl<'r, G: Gateway> Request<'r, G> {
     }
 
     /// The request's entry in the audit log, if it is audited.
-    pub(crate) fn audited(&self) -> Option<&Audited> {
+    pub fn audited(&self) -> Option<&Audited> {
         self.admitted.audited.as_ref()
     }
 
     /// Acquires a permit for `demand`, in place of any that the request holds.
-    pub(crate) fn acquire_for(&self, demand: Demand) -> Result<(), HttpError> {
+    pub fn acquire_for(&self, demand: Demand) -> Result<(), HttpError> {
         self.admitted.acquire(demand, Some(self.connection))
     }
 
     /// Acquires the permit of a blocking query, or else that of a request without a body unless it holds one already.
-    pub(crate) fn acquire(&self, blocks: bool) -> Result<(), HttpError> {
+    pub fn acquire(&self, blocks: bool) -> Result<(), HttpError> {
         if blocks {
             return self.acquire_for(Demand::BlockingQuery);
         }

@@ -54,7 +54,7 @@ pub struct Route {
 }
 
 /// A function that answers a [`Call`].
-pub(crate) type CallHandler = for<'a, 'c> fn(&'a mut Call<'c>) -> LocalFuture<'a, Outcome>;
+pub type CallHandler = for<'a, 'c> fn(&'a mut Call<'c>) -> LocalFuture<'a, Outcome>;
 
 /// What answers a route. The first three are hot, and are compiled for the gateway's own type.
 #[derive(Clone, Copy, Debug)]
@@ -176,8 +176,8 @@ impl Route {
 
 /// A request's path, matched with the route table.
 #[derive(Debug)]
-pub(crate) struct Target<'p> {
-    pub(crate) route: &'static Route,
+pub struct Target<'p> {
+    pub route: &'static Route,
     pub(crate) rest: Rest<'p>,
     /// The index of the request's timer; `None` for an unknown path or method.
     pub(crate) timer: Option<usize>,

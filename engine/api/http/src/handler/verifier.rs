@@ -41,7 +41,7 @@ const CACHED_METHODS_MAX: usize = 256;
 
 /// A login in progress. Queued jobs hold a clone, so a login counts after its client has gone.
 #[derive(Clone, Default)]
-pub(crate) struct Permit(Arc<()>);
+pub struct Permit(Arc<()>);
 
 struct Fetcher {
     cache: Arc<KeyCache>,
@@ -49,7 +49,7 @@ struct Fetcher {
     waiters: Permit,
 }
 
-pub(crate) struct Verifier {
+pub struct Verifier {
     thread: Rc<WorkerThread>,
     /// Whether that thread has evaluated rules.
     has_patterns: Cell<bool>,
@@ -113,7 +113,7 @@ impl Verifier {
     }
 
     /// Admits a login, or answers 429.
-    pub(crate) fn admit(&self, now: Instant) -> Result<(Permit, Holding), HttpError> {
+    pub fn admit(&self, now: Instant) -> Result<(Permit, Holding), HttpError> {
         self.sweep(now);
         let second = Duration::from_secs(1);
         let until = self.busy_until.get().max(now) + second / LOGINS_PER_SECOND_MAX;
@@ -129,7 +129,7 @@ impl Verifier {
     }
 
     /// The claims of a JWT that the method `name` accepts.
-    pub(crate) async fn claims(
+    pub async fn claims(
         &self,
         permit: &Permit,
         name: &str,
@@ -165,7 +165,7 @@ impl Verifier {
     }
 
     /// A token with the permissions that the rules give to these claims, and no other field set.
-    pub(crate) async fn permissions(
+    pub async fn permissions(
         &self,
         permit: &Permit,
         bindings: &Arc<Bindings>,

@@ -6,7 +6,7 @@ const UUID_BYTES: usize = 36;
 const HYPHENS_MAX: usize = 4;
 
 /// Whether Consul can look up an object by this id. The position of the hyphens does not matter to it.
-pub(crate) fn check_uuid(id: &str) -> Result<(), String> {
+pub fn check_uuid(id: &str) -> Result<(), String> {
     if id.len() != UUID_BYTES {
         return Err(format!("UUID must be {UUID_BYTES} characters"));
     }

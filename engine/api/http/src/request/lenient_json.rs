@@ -40,7 +40,7 @@ fn validated(json: &[u8]) -> Result<Lenient<'_>, Error> {
 }
 
 /// Refuses near misses of `fields`, in a document that is read without a struct.
-pub(crate) fn check_fields(document: &Value, fields: &[&str]) -> Result<(), HttpError> {
+pub fn check_fields(document: &Value, fields: &[&str]) -> Result<(), HttpError> {
     let members = document.as_object().into_iter().flatten();
     let given = members.filter(|(_, value)| !value.is_null());
     let names = Vec::from_iter(given.map(|(name, _)| name.as_str()));

@@ -14,7 +14,7 @@ pub(crate) mod lenient_json;
 pub(crate) mod params;
 pub(crate) mod path;
 pub(crate) mod plain;
-pub(crate) mod reads;
+pub mod reads;
 pub(crate) mod tenant;
 pub(crate) mod ttl;
 pub(crate) mod unsupported;

@@ -50,21 +50,24 @@ const TENANTS: [(&str, &str); 2] = [
 
 /// A parsed query string. A field is `Some("")` for a name without a value.
 #[derive(Debug, Default)]
-pub(crate) struct Params<'q> {
+pub struct Params<'q> {
     query: &'q str,
     pub(crate) raw: bool,
     pub(crate) recurse: bool,
     pub(crate) keys: bool,
-    pub(crate) pretty: bool,
+    /// `?pretty`.
+    pub pretty: bool,
     pub(crate) watch: bool,
     stale: bool,
     consistent: bool,
     pub(crate) cached: bool,
     pub(crate) separator: Option<Cow<'q, str>>,
-    pub(crate) limit: Option<Cow<'q, str>>,
+    /// `?limit=`.
+    pub limit: Option<Cow<'q, str>>,
     /// Not decoded yet, because a key need not be UTF-8.
     pub(crate) start_after: Option<&'q str>,
-    pub(crate) cas: Option<Cow<'q, str>>,
+    /// `?cas=`.
+    pub cas: Option<Cow<'q, str>>,
     pub(crate) flags: Option<Cow<'q, str>>,
     pub(crate) acquire: Option<Cow<'q, str>>,
     pub(crate) release: Option<Cow<'q, str>>,
@@ -96,10 +99,11 @@ impl Default for WaitBounds {
 
 /// How fresh an answer must be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Freshness {
-    pub(crate) mode: ReadMode,
+pub struct Freshness {
+    /// The consistency mode.
+    pub mode: ReadMode,
     /// With [`ReadMode::Stale`]: ask the leader when the answer is older than this, milliseconds.
-    pub(crate) max_stale_ms: Option<u64>,
+    pub max_stale_ms: Option<u64>,
 }
 
 impl<'q> Params<'q> {
@@ -262,7 +266,7 @@ impl<'q> Params<'q> {
     }
 
     /// Whether a switch has a value that means false. Consul ignores the value.
-    pub(crate) fn denies(&self, switch: &str) -> bool {
+    pub fn denies(&self, switch: &str) -> bool {
         let mut pairs = self
             .query
             .split('&')
@@ -274,7 +278,7 @@ impl<'q> Params<'q> {
     }
 
     /// The value of a parameter that only some endpoints know; the first of several.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next()
     }
 
@@ -285,7 +289,7 @@ impl<'q> Params<'q> {
     }
 
     /// As [`Self::get`], for a key or prefix, which need not be UTF-8; empty if there is none.
-    pub(crate) fn bytes(&self, name: &str) -> Vec<u8> {
+    pub fn bytes(&self, name: &str) -> Vec<u8> {
         let pairs = self.query.split('&');
         let mut pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let (_, value) = pairs
@@ -295,13 +299,13 @@ impl<'q> Params<'q> {
     }
 
     /// All values of a parameter that only some endpoints know.
-    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         let named = self.others.iter().filter(move |(known, _)| known == name);
         named.map(|(_, value)| &**value)
     }
 
     /// The wait of a blocking query. A wait above the limit is shortened, and index 0 does not block.
-    pub(crate) fn wait(&self) -> Result<Wait, HttpError> {
+    pub fn wait(&self) -> Result<Wait, HttpError> {
         let ms = self.wait_ms()?;
         let index = self.index()?;
         Ok(match index {
@@ -320,7 +324,7 @@ impl<'q> Params<'q> {
     }
 
     /// The mode of a read.
-    pub(crate) fn freshness(&self) -> Result<Freshness, HttpError> {
+    pub fn freshness(&self) -> Result<Freshness, HttpError> {
         let mut stale = self.stale;
         let mut max_stale_ms = None;
         if let Some(text) = self.max_stale.as_deref().filter(|text| !text.is_empty()) {
@@ -355,7 +359,7 @@ impl<'q> Params<'q> {
     }
 
     /// The index that was given; 0 for none.
-    pub(crate) fn index(&self) -> Result<u64, HttpError> {
+    pub fn index(&self) -> Result<u64, HttpError> {
         match self.index.as_deref().filter(|text| !text.is_empty()) {
             Some(text) => parse_uint(text).map_err(|_| HttpError::bad("Invalid index")),
             None => Ok(0),

@@ -19,29 +19,32 @@ use crate::{connection::socket::Connection, error::HttpError};
 
 /// The consistency mode and wait of a read.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReadOptions {
+pub struct ReadOptions {
     freshness: Freshness,
     wait: Wait,
 }
 
 impl ReadOptions {
-    pub(crate) fn parse(params: &Params<'_>) -> Result<Self, HttpError> {
+    /// Those that a request asks for.
+    pub fn parse(params: &Params<'_>) -> Result<Self, HttpError> {
         Ok(Self {
             freshness: params.freshness()?,
             wait: params.wait()?,
         })
     }
 
-    pub(crate) fn mode(&self) -> ReadMode {
+    /// The consistency mode.
+    pub fn mode(&self) -> ReadMode {
         self.freshness.mode
     }
 
-    pub(crate) fn wait(&self) -> Wait {
+    /// The index to wait beyond, and for how long.
+    pub fn wait(&self) -> Wait {
         self.wait
     }
 
     /// The same without a wait.
-    pub(crate) fn at_once(self) -> Self {
+    pub fn at_once(self) -> Self {
         Self {
             wait: Wait::default(),
             ..self
@@ -71,7 +74,7 @@ impl ReadOptions {
     }
 
     /// Whether this is a blocking query.
-    pub(crate) fn waits(&self) -> bool {
+    pub fn waits(&self) -> bool {
         self.wait.ms > 0
     }
 }
@@ -80,7 +83,7 @@ impl ReadOptions {
 ///
 /// A half-closed connection cannot be told from a closed one, so both end the wait. The client then gets the current
 /// result.
-pub(crate) fn read<G: Gateway>(
+pub fn read<G: Gateway>(
     gateway: &G,
     connection: &Connection,
     asked: ReadOptions,
@@ -90,7 +93,7 @@ pub(crate) fn read<G: Gateway>(
 }
 
 /// Reads without blocking.
-pub(crate) async fn fresh<G: Gateway>(
+pub async fn fresh<G: Gateway>(
     gateway: &G,
     freshness: Freshness,
     body: QueryBody,

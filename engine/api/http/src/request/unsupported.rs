@@ -52,7 +52,7 @@ const FEATURES: &[(&str, &[&str])] = &[
 ];
 
 /// The error for a request path below `/v1/` that has no route.
-pub(crate) fn refusal(path: &str) -> HttpError {
+pub fn refusal(path: &str) -> HttpError {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let path = path.strip_prefix("/v1/").unwrap_or_default();
     let matches = |listed: &&str| match listed.strip_suffix('/') {

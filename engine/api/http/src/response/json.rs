@@ -12,13 +12,16 @@ use base64::{
     engine::{Simd, general_purpose},
 };
 use bytes::Bytes;
+use serde::Serialize;
 use wire::{KvRowRef, limits};
 
 /// Compact, or indented by four spaces with a newline at the end (`?pretty`, `-dev`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Style {
+pub enum Style {
+    /// Without white space.
     #[default]
     Compact,
+    /// Indented.
     Pretty,
 }
 
@@ -291,6 +294,22 @@ impl Indenter {
 
 pub(crate) fn number(out: &mut Vec<u8>, number: u64) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+}
+
+/// Any value as a document in `style`.
+pub fn document(value: &impl Serialize, style: Style) -> Bytes {
+    let mut out = Vec::with_capacity(256);
+    let written = match style {
+        Style::Compact => serde_json::to_writer(&mut out, value),
+        Style::Pretty => {
+            let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
+            let mut serializer = serde_json::Serializer::with_formatter(&mut out, formatter);
+            value.serialize(&mut serializer)
+        }
+    };
+    written.expect("strings and numbers into memory");
+    style.end(&mut out);
+    out.into()
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub(crate) fn may_gather(text: &Vec<u8>, charge: &mut Option<Charge>) -> bool {
 type Taking = Pin<Box<dyn Future<Output = (JsonStream, Option<Result<Bytes, Failure>>)>>>;
 
 /// A long JSON result as a response body.
-pub(crate) struct JsonBody {
+pub struct JsonBody {
     /// `None` at the end.
     taking: Option<Taking>,
     /// `None` for compact output.

@@ -60,10 +60,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// What the headers of every read report.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Meta {
-    pub(crate) index: u64,
-    pub(crate) known_leader: bool,
-    pub(crate) last_contact_ms: u64,
+pub struct Meta {
+    /// `X-Consul-Index`.
+    pub index: u64,
+    /// `X-Consul-KnownLeader`.
+    pub known_leader: bool,
+    /// `X-Consul-LastContact`.
+    pub last_contact_ms: u64,
 }
 
 /// Consul's word for a mode.
@@ -76,25 +79,32 @@ pub(crate) fn level(mode: ReadMode) -> &'static str {
 }
 
 /// A response under construction.
-pub(crate) struct Reply<R: RowStream> {
-    pub(crate) status: StatusCode,
+pub struct Reply<R: RowStream> {
+    /// Its status code.
+    pub status: StatusCode,
     pub(crate) common: Common,
     /// All other headers.
-    pub(crate) headers: HeaderMap,
+    pub headers: HeaderMap,
     pub(crate) content: Content<R>,
 }
 
 /// The body of a response.
-pub(crate) enum Content<R: RowStream> {
+pub enum Content<R: RowStream> {
+    /// No body.
     Empty,
+    /// Rendered already.
     Whole(Bytes),
     /// The text of a cached result.
     Shared(SharedText),
     /// Of known length, and rendered as it is read.
     Deferred(Box<RowText>),
+    /// A streamed listing of keys.
     Rows(RowsBody<R>),
+    /// A streamed JSON document.
     Text(JsonBody),
+    /// A stream without an end.
     Events(EventsBody),
+    /// Another agent's response.
     Forwarded(Box<LinkBody>),
 }
 
@@ -122,7 +132,8 @@ impl<R: RowStream> From<RowText> for Content<R> {
 }
 
 impl<R: RowStream> Reply<R> {
-    pub(crate) fn new(status: StatusCode, content: Content<R>) -> Self {
+    /// A response with this status and body.
+    pub fn new(status: StatusCode, content: Content<R>) -> Self {
         Self {
             status,
             common: Common {
@@ -135,14 +146,15 @@ impl<R: RowStream> Reply<R> {
         }
     }
 
-    pub(crate) fn json(content: Content<R>) -> Self {
+    /// A 200 with a JSON body.
+    pub fn json(content: Content<R>) -> Self {
         let mut reply = Self::new(StatusCode::OK, content);
         reply.common.media = Some(Media::Json);
         reply
     }
 
     /// A stream without an end. Unless it is told not to, nginx holds the events back until its buffer is full.
-    pub(crate) fn events(body: EventsBody, content_type: &'static str) -> Self {
+    pub fn events(body: EventsBody, content_type: &'static str) -> Self {
         Self::new(StatusCode::OK, Content::Events(body))
             .header(header::CONTENT_TYPE, HeaderValue::from_static(content_type))
             .header(header::CACHE_CONTROL, HeaderValue::from_static("no-store"))
@@ -150,7 +162,7 @@ impl<R: RowStream> Reply<R> {
     }
 
     /// `true` or `false`, and the index that decided it.
-    pub(crate) fn written(ok: bool, index: u64, style: Style) -> Self {
+    pub fn written(ok: bool, index: u64, style: Style) -> Self {
         let text = match (ok, style) {
             (true, Style::Compact) => "true",
             (true, Style::Pretty) => "true\n",
@@ -180,7 +192,8 @@ impl<R: RowStream> Reply<R> {
         reply
     }
 
-    pub(crate) fn refusal(refusal: HttpError) -> Self {
+    /// The response for an error.
+    pub fn refusal(refusal: HttpError) -> Self {
         let mut reply = Self::text(refusal.status, refusal.text);
         if let Some(code) = refusal.code {
             error_codes::set(&mut reply.headers, code.name());
@@ -209,13 +222,14 @@ impl<R: RowStream> Reply<R> {
         self
     }
 
-    pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+    /// Sets a header.
+    pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
     }
 
     /// Sets `X-Consul-Index` to the index of a write.
-    pub(crate) fn index(mut self, index: u64) -> Self {
+    pub fn index(mut self, index: u64) -> Self {
         self.common.index = Some(index);
         self
     }
@@ -227,7 +241,7 @@ impl<R: RowStream> Reply<R> {
     }
 
     /// Sets the header that says that ACLs have filtered the result.
-    pub(crate) fn filtered(self, is_filtered: bool) -> Self {
+    pub fn filtered(self, is_filtered: bool) -> Self {
         match is_filtered {
             true => self.header(X_CONSUL_FILTERED, HeaderValue::from_static("true")),
             false => self,
@@ -243,12 +257,13 @@ impl<R: RowStream> Reply<R> {
     }
 
     /// Sets `X-Consul-Effective-Consistency`, as some of Consul's endpoints do.
-    pub(crate) fn level(self, mode: ReadMode) -> Self {
+    pub fn level(self, mode: ReadMode) -> Self {
         let level = HeaderValue::from_static(level(mode));
         self.header(X_CONSUL_EFFECTIVE_CONSISTENCY, level)
     }
 
-    pub(crate) fn meta(mut self, meta: Meta) -> Self {
+    /// Sets the headers of a read.
+    pub fn meta(mut self, meta: Meta) -> Self {
         // A blocking query with index 0 would not block.
         self.common.index = Some(meta.index.max(1));
         self.common.leader = Some((meta.known_leader, meta.last_contact_ms));

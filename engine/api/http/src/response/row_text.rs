@@ -27,7 +27,7 @@ const DEFERRED_BYTES_MIN: usize = 512;
 
 /// A queue of text: appended at its end, taken from its start.
 #[derive(Clone, Default)]
-pub(crate) struct RowText {
+pub struct RowText {
     parts: VecDeque<Part>,
     /// Rendered length of `parts`.
     parts_bytes: usize,

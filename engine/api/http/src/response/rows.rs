@@ -25,7 +25,7 @@ use crate::auth::Principal;
 /// The error of a listing or watch whose response had begun. The connection is closed.
 #[derive(Debug, thiserror::Error)]
 #[error("the stream failed after the response had started: {0}")]
-pub(crate) struct Incomplete(pub(crate) String);
+pub struct Incomplete(pub(crate) String);
 
 /// Writes rows as a JSON array.
 pub(crate) struct Listing<R: RowStream> {
@@ -137,7 +137,7 @@ enum State<R: RowStream> {
 }
 
 /// A listing as a response body.
-pub(crate) struct RowsBody<R: RowStream>(State<R>);
+pub struct RowsBody<R: RowStream>(State<R>);
 
 impl<R: RowStream> RowsBody<R> {
     /// A body whose first piece is written and is not the last.

@@ -146,10 +146,11 @@ fn close(out: &mut Vec<u8>, id: impl Iterator<Item = WatchPlace>) {
 }
 
 /// An open-ended response body.
-pub(crate) struct EventsBody(Pin<Box<dyn Stream<Item = Result<Bytes, Incomplete>>>>);
+pub struct EventsBody(Pin<Box<dyn Stream<Item = Result<Bytes, Incomplete>>>>);
 
 impl EventsBody {
-    pub(crate) fn of(pieces: impl Stream<Item = Result<Bytes, Incomplete>> + 'static) -> Self {
+    /// A body of these pieces. An error breaks the response off.
+    pub fn of(pieces: impl Stream<Item = Result<Bytes, Incomplete>> + 'static) -> Self {
         Self(Box::pin(pieces))
     }
 

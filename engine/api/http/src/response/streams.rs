@@ -15,7 +15,7 @@ use crate::{auth::Rights, connection::socket::Connection};
 
 /// Whether the service is stopping, and the tasks that wait for that.
 #[derive(Default)]
-pub(crate) struct Stopping {
+pub struct Stopping {
     begun: Cell<bool>,
     news: Notifier,
 }
@@ -26,7 +26,7 @@ impl Stopping {
         self.news.notify_all();
     }
 
-    pub(crate) fn has_begun(&self) -> bool {
+    pub fn has_begun(&self) -> bool {
         self.begun.get()
     }
 
@@ -38,9 +38,10 @@ impl Stopping {
 }
 
 /// The conditions that end an open-ended response.
-pub(crate) struct Lifeline<G> {
+pub struct Lifeline<G> {
     pub(crate) connection: Rc<Connection>,
-    pub(crate) stopping: Rc<Stopping>,
+    /// Whether the service stops.
+    pub stopping: Rc<Stopping>,
     pub(crate) rights: Rights<G>,
     /// This agent's node.
     pub(crate) node: String,
@@ -48,7 +49,7 @@ pub(crate) struct Lifeline<G> {
 
 impl<G: Gateway> Lifeline<G> {
     /// The result of `next`; `None` if the client disconnects or the service stops first.
-    pub(crate) async fn until<T>(&self, next: impl Future<Output = T>) -> Option<T> {
+    pub async fn until<T>(&self, next: impl Future<Output = T>) -> Option<T> {
         let next = async { Some(next.await) };
         let over = async {
             self.connection.ended().or(self.stopping.begun()).await;

@@ -38,6 +38,8 @@ pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The internal route that tests a link.
 pub const PING_ROUTE: &str = "wan/ping";
+/// The internal route that takes a [`WanReport`](curia_membership::wan::WanReport) and returns one.
+pub const PROBE_ROUTE: &str = "wan/probe";
 /// A link that takes longer to answer a ping is closed. Pings queue behind large responses, unlike probes.
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -6,14 +6,12 @@
 use std::{future::poll_fn, io, net::SocketAddr, pin::pin, ptr};
 
 use curia_http::{DetachedConnection, HttpService};
-use curia_link::{LinkBody, LinkRequest, LocalFuture};
 use curia_runtime::{
     fd_limit::Descriptor,
     pacing::{self, Paced, Work},
     stream::Stream,
 };
 use curia_state::prefetch::prefetch;
-use http::Response;
 
 use super::any_router::AnyRouter;
 
@@ -55,17 +53,4 @@ pub fn spawn_relayed(service: &HttpService<AnyRouter>, stream: Stream, client: O
 /// Starts the task that tells a client that it has too many connections.
 pub fn spawn_refusal(service: &HttpService<AnyRouter>, stream: Stream) {
     pacing::spawn(Work::OtherRequest, service.turn_away(stream));
-}
-
-/// As [`HttpService::send_metrics`].
-pub fn send_metrics(service: &HttpService<AnyRouter>) -> LocalFuture<'static, ()> {
-    Box::pin(service.clone().send_metrics())
-}
-
-/// As [`HttpService::read_for_agent`].
-pub fn read_for_agent(
-    service: &HttpService<AnyRouter>,
-    request: LinkRequest,
-) -> LocalFuture<'static, Result<Response<LinkBody>, String>> {
-    service.read_for_agent(request)
 }

@@ -3,8 +3,8 @@
 use std::{rc::Rc, sync::Arc};
 
 use bytes::Bytes;
-use curia_agent::{anti_entropy::AntiEntropy, remote_aliases, service::Agent, sync::OwnNode};
-use curia_datapath::routing::http::read_for_agent;
+use curia_agent::{service::Agent, sync::OwnNode};
+use curia_datapath::services;
 use curia_registry::{configured::Configured, events::UserEvent};
 use curia_runtime::dial;
 use wire::FrameKind;
@@ -36,15 +36,7 @@ impl Executor {
         let security = Rc::clone(&self.greeter.security);
         let configured = Configured::of(config);
         let agent = Agent::start(own, data, tokens, security, configured, broadcast_event);
-        let anti_entropy = AntiEntropy::new(
-            Rc::clone(&agent),
-            self.gateway.clone(),
-            self.service.sync_authorizer(),
-        );
-        curia_runtime::spawn_local(anti_entropy.run()).detach();
-        let service = self.service.clone();
-        let read = Box::new(move |request| read_for_agent(&service, request));
-        curia_runtime::spawn_local(remote_aliases::follow(Rc::clone(&agent), read)).detach();
+        services::sync_agent(&agent, &self.gateway, &self.service);
         self.calls.settle(agent);
     }
 }

@@ -11,9 +11,8 @@ use std::{
 };
 
 use curia_config::{AgentConfig, dns::DNS_PORT};
-use curia_datapath::routing::any_router::AnyRouter;
-use curia_dns::{Catalog, ClientCatalog, DnsService, Listener, ServerCatalog, Sources};
-use curia_gateway::ClusterView;
+use curia_datapath::services;
+use curia_dns::{DnsService, Listener, Sources};
 use curia_http::bind_after_others;
 
 use super::Executor;
@@ -64,22 +63,8 @@ impl Executor {
     /// Serves DNS. Until the catalog can be read, lookups wait as HTTP requests do.
     pub(super) fn start_dns(&self, listeners: Vec<Listener>) -> Result<(), StartError> {
         let config = &self.config;
-        let catalog: Box<dyn Catalog> = match &self.gateway {
-            AnyRouter::Client(router) => Box::new(ClientCatalog {
-                gateway: router.clone(),
-                acl_resolver: self.service.acl_resolver(),
-                servers: self.service.upstream().expect("a client agent forwards"),
-                hold: self.gateway.info().hold,
-                lists: self.service.lists(),
-                node: config.node_name.clone(),
-            }),
-            AnyRouter::Server(router) => {
-                let (acl_resolver, wan) = (self.service.acl_resolver(), router.wan().clone());
-                Box::new(ServerCatalog::new(router.clone(), acl_resolver, wan))
-            }
-        };
         let sources = Sources {
-            catalog,
+            catalog: services::dns_catalog(&self.gateway, &self.service),
             lists: self.service.lists(),
             tokens: Arc::clone(&self.place.tokens),
             datacenter: config.datacenter.clone(),

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use curia_acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, builtin_policy};
+use curia_admin::management_token;
 use curia_config::acl::AclOptions;
 use curia_datapath::routing::router::Router;
 use curia_fsm::{
@@ -19,7 +20,6 @@ use curia_gateway::{
     ClusterRequests, ClusterView, ServerRequests,
     auth::{accessor_of, ask, initial_management, unix_time_ns},
 };
-use curia_http::management_token;
 use curia_query::{AclQuery, RecordQuery, acl::Duties};
 use curia_runtime::timer::sleep_aligned;
 use curia_state::records::{AclPolicy, AclToken};

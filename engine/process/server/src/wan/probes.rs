@@ -19,7 +19,7 @@ use curia_config::{SERVER_PORT, wan::WAN_GOSSIP_PORT};
 use curia_datapath::transport::{greeter::Greeter, link::dial};
 use curia_link::{
     Link, LinkRequest, LocalFuture,
-    wan::{PROBE_INTERVAL, PROBE_TIMEOUT, WanControl, WanState, parse},
+    wan::{PROBE_INTERVAL, PROBE_ROUTE, PROBE_TIMEOUT, WanControl, WanState, parse},
 };
 use curia_membership::{
     LinkDetails,
@@ -36,8 +36,6 @@ use wire::{Failure, FailureKind, Hello, limits};
 use super::pool_file;
 use crate::startup::retry_join::{Seed, look_up};
 
-/// The internal route that takes a [`WanReport`] and returns one.
-pub(crate) const PROBE_ROUTE: &str = "wan/probe";
 /// A server with more members than this probes each of them less often.
 const PROBES_PER_INTERVAL_MAX: u32 = 20;
 /// How often to check which probes are due.

@@ -17,9 +17,9 @@ use curia_gateway::{
 use curia_http::{HttpService, status_of};
 use curia_io::random::random_u64;
 use curia_link::{
-    Broken, LinkBody, LinkCall,
+    Broken, LinkBody, LinkCall, LinkRoutes, LocalFuture,
     wan::{
-        EXECUTE_ROUTE, LAST_RESTORE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, PING_ROUTE,
+        EXECUTE_ROUTE, LAST_RESTORE_ROUTE, OBJECTS_ROUTE, ObjectsRequest, PING_ROUTE, PROBE_ROUTE,
         RESOLVE_ROUTE, RemoteExecution, STATUS_ROUTE, WanState, parse, read,
     },
 };
@@ -36,27 +36,32 @@ use http::Method;
 use serde_json::Value;
 use wire::{Failure, FailureKind, Index, ReadMode, Wait, limits};
 
-use super::probes::{PROBE_ROUTE, Prober};
+use super::probes::Prober;
 
 /// How long a request for objects waits for a change.
 const OBJECTS_WAIT: Duration = Duration::from_secs(60);
 const TOKENS_PATH: &str = "/v1/acl/tokens";
 
-/// What the routes need.
-pub(crate) struct WanRoutes<'a> {
-    pub(crate) router: &'a Router,
-    pub(crate) service: &'a HttpService<AnyRouter>,
-    pub(crate) acl_resolver: Option<&'a AclResolver>,
-    pub(crate) prober: &'a Rc<Prober>,
+/// The routes below `wan/`, on one executor.
+pub(crate) struct WanRoutes {
+    pub(crate) router: Router,
+    pub(crate) service: HttpService<AnyRouter>,
+    pub(crate) acl_resolver: Rc<AclResolver>,
+    pub(crate) prober: Rc<Prober>,
+}
+
+impl LinkRoutes for WanRoutes {
+    fn answer(self: Rc<Self>, call: LinkCall) -> LocalFuture<'static, Result<LinkBody, Failure>> {
+        Box::pin(async move { self.route(call).await })
+    }
 }
 
 fn refused(why: impl Into<String>) -> Failure {
     Failure::new(FailureKind::Internal, why)
 }
 
-impl WanRoutes<'_> {
-    /// Answers a call to a route below `wan/`.
-    pub(crate) async fn answer(&self, mut call: LinkCall) -> Result<LinkBody, Failure> {
+impl WanRoutes {
+    async fn route(&self, mut call: LinkCall) -> Result<LinkBody, Failure> {
         let body = call.payload(limits::COMMAND_BYTES_MAX).await?;
         let answer = match call.name.as_str() {
             PING_ROUTE => Vec::new(),
@@ -98,15 +103,15 @@ impl WanRoutes<'_> {
     }
 
     async fn last_restore(&self) -> Result<String, Failure> {
-        let state = (self.router.wan()).replication_state(self.router, ReadMode::Default);
+        let state = (self.router.wan()).replication_state(&self.router, ReadMode::Default);
         Ok(state.await?.last_restore)
     }
 
     async fn principal(&self, call: &LinkCall, purpose: Purpose) -> Result<Principal, Failure> {
-        match self.acl_resolver {
+        match self.acl_resolver.enabled() {
             Some(resolver) => {
                 resolver
-                    .bearer_for(self.router, &call.token, || purpose)
+                    .bearer_for(&self.router, &call.token, || purpose)
                     .await
             }
             None => Ok(Principal::ANYONE),
@@ -118,15 +123,15 @@ impl WanRoutes<'_> {
         call.admit_as(&Method::GET, "/v1/acl/token/self")?;
         let (secret, view) = (call.token.clone(), View::default());
         let query = AclQuery::TokenSelf { secret, view };
-        let token: Value = ask(self.router, ReadMode::Default, &query.into()).await?;
-        if self.acl_resolver.is_none() || token["Local"] != false {
+        let token: Value = ask(&self.router, ReadMode::Default, &query.into()).await?;
+        if self.acl_resolver.enabled().is_none() || token["Local"] != false {
             return Ok(None);
         }
         let query = AclQuery::Resolve {
             secret: call.token.clone(),
             datacenter: String::from_utf8_lossy(body).into_owned(),
         };
-        ask(self.router, ReadMode::Default, &query.into()).await
+        ask(&self.router, ReadMode::Default, &query.into()).await
     }
 
     async fn execute(&self, call: &LinkCall, asked: RemoteExecution) -> Result<Bytes, Failure> {
@@ -135,17 +140,17 @@ impl WanRoutes<'_> {
         let how = Execution {
             connect: asked.connect,
             // With ACLs, the limit applies to what the token may see.
-            limit: self.acl_resolver.map_or(asked.limit, |_| 0),
+            limit: self.acl_resolver.enabled().map_or(asked.limit, |_| 0),
             seed: random_u64(),
             datacenter: self.state().own.name.datacenter.clone(),
             ..Execution::default()
         };
         let mode = [ReadMode::Default, ReadMode::Stale][usize::from(asked.stale)];
         let query = WanQuery::Execute(Box::new((asked.query, how)));
-        let (_, outcome) = read(self.router, mode, Wait::default(), &query).await?;
+        let (_, outcome) = read(&self.router, mode, Wait::default(), &query).await?;
         let filtered = executed(
-            self.acl_resolver,
-            self.router,
+            self.acl_resolver.enabled(),
+            &self.router,
             &principal,
             outcome,
             asked.limit,
@@ -214,7 +219,7 @@ impl WanRoutes<'_> {
             }
             _ => WanQuery::Objects(asked.kind),
         };
-        let (index, list) = read(self.router, ReadMode::Default, wait, &query).await?;
+        let (index, list) = read(&self.router, ReadMode::Default, wait, &query).await?;
         // The token may have been revoked during the wait.
         authorize().await?;
         // Checked after the read, so that the list cannot be from a later restore.

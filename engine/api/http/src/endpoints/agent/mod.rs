@@ -1,14 +1,6 @@
-//! `/v1/agent/…` and `/v1/event/…`: requests that the receiving agent handles itself.
+//! `/v1/agent/…` and `/v1/event/…`: the services, checks, tokens and events of the receiving agent.
 //!
-//! Registrations go to the server's agent, which runs on one executor. Responses that describe the server are
-//! built here. Status codes and texts are Consul's.
-
-pub(crate) mod info;
-mod members;
-pub(crate) mod membership;
-pub(crate) mod metrics;
-pub(crate) mod monitor;
-mod statsd;
+//! Registrations go to the server's agent, which runs on one executor. Status codes and texts are Consul's.
 
 use bytes::Bytes;
 use curia_acl::{Access, Resource};
@@ -40,7 +32,8 @@ use crate::{
 
 const X_CONSUL_CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
 const X_CONSUL_REASON: HeaderName = HeaderName::from_static("x-consul-reason");
-const X_CURIA_WARNING: HeaderName = HeaderName::from_static("x-curia-warning");
+/// A warning about a request that has succeeded.
+pub const X_CURIA_WARNING: HeaderName = HeaderName::from_static("x-curia-warning");
 
 pub(crate) async fn deregister_service(call: &mut Call<'_>) -> Outcome {
     let id = named(call.argument(), "Missing service ID")?;
@@ -81,40 +74,11 @@ pub(crate) async fn checks(call: &mut Call<'_>) -> Outcome {
     listing(call, request, &shapes::CHECK).await
 }
 
-/// The CA of `auto_encrypt`, by which applications verify a client agent's HTTPS port.
-pub(crate) async fn ca_roots(call: &mut Call<'_>) -> Outcome {
-    call.acquire(false)?;
-    let Some(certificate) = call.context.gateway.auto_encrypt_authority().await else {
-        let path = "/v1/agent/connect/ca/roots";
-        return Err(crate::request::unsupported::refusal(path));
-    };
-    let id = curia_registry::local::content_hash(certificate.as_bytes());
-    let root = serde_json::json!({"ID": id, "Name": "auto_encrypt", "RootCert": certificate, "Active": true});
-    let roots = serde_json::json!({"ActiveRootID": id, "TrustDomain": "", "Roots": [root]});
-    let document = info::document(&roots, call.context.style(call.params.pretty));
-    Ok(Reply::json(Content::Whole(document)).index(1))
-}
-
 /// Sends a request to the agent, and responds with its reply.
 async fn ask(call: &Call<'_>, request: AgentRequest) -> Outcome {
     call.acquire(false)?;
     let reply = call.context.gateway.agent(request).await;
     replied(call, reply)
-}
-
-/// Reloads the configuration, with a warning if a change waits for a restart.
-pub(crate) async fn reload(call: &mut Call<'_>) -> Outcome {
-    call.acquire(false)?;
-    let gateway = &call.context.gateway;
-    let changes = gateway.reload().await.map_err(HttpError::internal)?;
-    let reply = Reply::new(StatusCode::OK, Content::Empty);
-    if changes.restart.is_empty() {
-        return Ok(reply);
-    }
-    let keys = changes.restart.join("; ");
-    let warning = format!("these changed settings take effect only after a restart: {keys}");
-    let warning = HeaderValue::try_from(warning).expect("printable ASCII");
-    Ok(reply.header(X_CURIA_WARNING, warning))
 }
 
 /// As [`ask`], with a warning if the servers keep this agent's registrations out of the catalog.
@@ -483,58 +447,4 @@ async fn health(call: &Call<'_>, request: AgentRequest) -> Outcome {
         // The service name is not valid in a header.
         Err(_) => reply,
     })
-}
-
-/// `/v1/agent/self`.
-pub(crate) async fn describe(call: &mut Call<'_>) -> Outcome {
-    call.acquire(false)?;
-    let context = call.context;
-    let counts = context.gateway.agent(AgentRequest::Counts).await;
-    let counts = match &counts {
-        AgentReply::Document { json, .. } => serde_json::from_slice(json).ok(),
-        _ => None,
-    };
-    let mut counts: info::Counts = counts.unwrap_or_default();
-    counts.known_servers = context.gateway.contacts().known_servers;
-    let metrics = context.gateway.metrics();
-    let last_contact_ms = metrics.get("curia.raft.last_contact_ms");
-    let last_contact_ms = last_contact_ms.copied().unwrap_or_default();
-    let status = context.gateway.status();
-    let peer_set = context.gateway.peer_set();
-    let mut current = context.info.clone();
-    current.node_meta = context.node_meta.borrow().clone();
-    current.telemetry = context.telemetry.borrow().clone();
-    let document = info::this(
-        &current,
-        &status,
-        &peer_set,
-        &counts,
-        context.datacenters().len(),
-        last_contact_ms,
-        context.style(call.params.pretty),
-    );
-    Ok(Reply::json(Content::Whole(document)))
-}
-
-pub(crate) async fn list_members(call: &mut Call<'_>) -> Outcome {
-    call.acquire(false)?;
-    let filter = call.params.get("filter").unwrap_or_default();
-    let filter = Filter::parse(filter, &shapes::MEMBER)?;
-    let wan = call.params.get("wan").is_some() && !call.params.denies("wan");
-    let principal = call.principal().await?;
-    let (text, is_filtered) = members::list(call.context, wan, filter, principal.clone()).await;
-    (call.acl_filtered).set(Some(is_filtered && principal.reports_filtering()));
-    Ok(Reply::json(call.content(text).await?))
-}
-
-pub(crate) async fn version(call: &mut Call<'_>) -> Outcome {
-    call.acquire(false)?;
-    let document = info::version(&call.context.info, call.context.style(call.params.pretty));
-    Ok(Reply::json(Content::Whole(document)))
-}
-
-pub(crate) async fn host(call: &mut Call<'_>) -> Outcome {
-    call.acquire(false)?;
-    let document = info::host(&call.context.info, call.context.style(call.params.pretty));
-    Ok(Reply::json(Content::Whole(document)))
 }

@@ -57,7 +57,8 @@ use crate::{
     },
 };
 
-pub(super) fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
+/// Refuses a key that is too long, or empty.
+pub fn check_key(key: &[u8], may_be_empty: bool) -> Result<(), HttpError> {
     if key.is_empty() && !may_be_empty {
         return Err(HttpError::bad("Missing key name"));
     }
@@ -303,7 +304,7 @@ async fn next_with_rows<R: RowStream>(
 }
 
 /// Authorizes a read as a whole. A listing omits unreadable keys instead.
-pub(super) fn must_read<G: Gateway>(
+pub fn must_read<G: Gateway>(
     context: &Context<G>,
     principal: &Principal,
     key: &[u8],
@@ -462,7 +463,8 @@ fn written_reply<R: RowStream>(written: &Written, style: Style) -> Reply<R> {
 }
 
 impl Meta {
-    pub(crate) fn of<S>(answer: &Answer<S>) -> Self {
+    /// That of an answer.
+    pub fn of<S>(answer: &Answer<S>) -> Self {
         let Index(index) = answer.index;
         Self {
             index,

@@ -24,7 +24,6 @@ use wire::{
 use super::check_key;
 use crate::{
     auth,
-    endpoints::agent::info::document,
     error::HttpError,
     handler::{
         datacenters,
@@ -37,7 +36,7 @@ use crate::{
     },
     response::{
         error_codes,
-        json::Style,
+        json::{Style, document},
         reply::{Content, Reply, not_allowed},
     },
 };

@@ -4,7 +4,6 @@
 //! whether TTL and lock-delay are in range. What depends on the state (whether the node exists and its checks
 //! pass) is decided when the command is applied.
 
-pub(crate) mod ended;
 mod node_health;
 
 use std::{

@@ -17,7 +17,7 @@ mod spool;
 mod steps;
 mod unpacking;
 mod user_data;
-pub(super) mod warnings;
+pub(crate) mod warnings;
 
 use std::{io, mem, path::PathBuf};
 

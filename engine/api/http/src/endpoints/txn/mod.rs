@@ -28,7 +28,6 @@ use wire::{
     Command, QueryBody, ReadMode, TxnError, TxnOp, TxnOps, TxnVerb, limits::COMMAND_BYTES_MAX,
 };
 
-use super::agent::info::document;
 use crate::{
     auth,
     auth::{Narrowed, Principal},
@@ -46,7 +45,7 @@ use crate::{
         reads,
     },
     response::{
-        json::Style,
+        json::{Style, document},
         reply::{Content, Meta, Reply, level},
     },
 };
@@ -520,7 +519,7 @@ fn failed<R: curia_gateway::RowStream>(
 /// The fields of Consul's `QueryMeta` that responses include.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Level {
+pub struct Level {
     index: u64,
     /// Nanoseconds.
     last_contact: u64,
@@ -536,7 +535,8 @@ pub(crate) struct Level {
 }
 
 impl Level {
-    pub(crate) fn new(meta: &Meta, mode: ReadMode) -> Self {
+    /// The fields for a read in `mode`.
+    pub fn new(meta: &Meta, mode: ReadMode) -> Self {
         Self {
             index: meta.index.max(1),
             last_contact: meta.last_contact_ms * 1_000_000,
@@ -549,7 +549,7 @@ impl Level {
     }
 
     /// Sets whether the response says that results were filtered.
-    pub(crate) fn filtered(self, filtered: bool) -> Self {
+    pub fn filtered(self, filtered: bool) -> Self {
         Self {
             results_filtered: Some(filtered),
             ..self
@@ -557,7 +557,7 @@ impl Level {
     }
 
     /// Appends these fields to a compact JSON object.
-    pub(crate) fn after(&self, object: &[u8]) -> Bytes {
+    pub fn after(&self, object: &[u8]) -> Bytes {
         let level = serde_json::to_vec(self).expect("plain numbers");
         [&object[..object.len() - 1], b",", &level[1..]]
             .concat()
