@@ -44,9 +44,9 @@ jobs:
           RPM_KEY=$(gpg --list-secret-keys --with-colons | awk -F: '$1 == "fpr" { print $10; exit }') \
             scripts/package --pgo packages
       - name: Compare the version with the tag
-        run: test "$(target/dist/curia version | head -n 1)" = "curia $GITHUB_REF_NAME"
+        run: test "$(target/release/curia version | head -n 1)" = "curia $GITHUB_REF_NAME"
       - name: Run a server from each package
-        run: scripts/test-package target/dist/curia
+        run: scripts/test-package target/release/curia
       - uses: actions/upload-artifact@v7
         with:
           name: packages-${{ matrix.runner }}
