@@ -642,6 +642,7 @@ const FOREIGN_TEXTS: &[(&str, &str)] = &[
     // File formats and protocols.
     ("agent/metrics.rs", "btime "),
     ("connection/request_target.rs", " HTTP/1."),
+    ("request/class.rs", "GET "),
     ("tls/src/pem.rs", "-----"),
     ("s3/http.rs", "<Error "),
     ("ui/src/lib.rs", "text/"),
