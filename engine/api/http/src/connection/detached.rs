@@ -7,7 +7,7 @@ use std::{cell::Cell, io, net::SocketAddr, rc::Rc};
 
 use curia_runtime::stream::Detached;
 
-use super::socket::{Connection, Tick};
+use super::socket::{Connection, Phase, Tick};
 
 /// A request that keeps its connection for long, and causes work with each change or frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +61,10 @@ impl DetachedConnection {
         connection.unread(&self.unread);
         // What follows the unread bytes may be a body, which must not be escaped as a request line.
         connection.begun.set(!self.unread.is_empty());
+        // Its request has begun, and the rest of the head may never come.
+        if self.lasting.is_some() {
+            connection.enter(Phase::Header);
+        }
         Ok(connection)
     }
 }

@@ -1,5 +1,8 @@
 //! Tests of connections that move to another executor before or after a request.
 
+use std::time::Duration;
+
+use curia_config::http_limits::HttpLimits;
 use curia_testing::{Server, eventually, get, put};
 
 fn shedding(count: usize) -> Server {
@@ -70,6 +73,20 @@ fn a_connection_that_has_left_for_a_lasting_request_does_not_return() {
     for target in [BLOCKING_QUERY, "/v1/kv/missing", BLOCKING_QUERY] {
         assert_eq!(client.get(target).status, 404);
     }
+    assert_eq!(server.state().connections_shed, 1);
+}
+
+#[test]
+fn the_header_timeout_holds_after_a_move() {
+    let limits = HttpLimits {
+        header_timeout: Duration::from_millis(150),
+        ..HttpLimits::default()
+    };
+    let server = Server::with(limits, |_| {});
+    server.state().passes_on_lasting = true;
+    let mut client = server.client();
+    client.send(b"GET /v1/kv/a?index=1 HTTP/1.1\r\nX: ");
+    assert_eq!(client.read().status, 408);
     assert_eq!(server.state().connections_shed, 1);
 }
 
