@@ -632,7 +632,7 @@ const FOREIGN_TEXTS: &[(&str, &str)] = &[
     // serde's errors.
     ("syntax/src/hints.rs", "invalid escape"),
     ("endpoints/txn/mod.rs", "unknown field"),
-    ("commands/kv/import.rs", " at line "),
+    ("export/src/entry.rs", " at line "),
     // The errors of the regex crate, of the standard library and of the browser.
     ("go_regex/mod.rs", "error: "),
     ("agent/src/check_runner.rs", " (os error"),
