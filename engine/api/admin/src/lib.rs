@@ -1,4 +1,4 @@
-//! The rare endpoints of the HTTP API: the management of ACLs, of the cluster and of the agent.
+//! The rare endpoints of the HTTP API: the management of ACLs, of the cluster and of the agent, snapshots and migration.
 //!
 //! They are a crate of their own so that they can be optimised for size. Their routes are rows of the table in
 //! `curia-http`, which admits and authorizes each request before it calls [`answer`].
@@ -15,10 +15,12 @@ mod coordinates;
 mod ended_sessions;
 #[cfg(feature = "fuzzing")]
 pub mod fuzz;
+mod migration;
 mod operator_kv;
 mod raft;
 mod readiness;
 mod replication;
+mod snapshot;
 mod status;
 mod summaries;
 mod survey;

@@ -93,7 +93,7 @@ impl HttpError {
     }
 
     /// A body over the limit, in Consul's words. `found` is what was announced or already seen.
-    pub(crate) fn body_too_large(found: u64, max: usize) -> Self {
+    pub fn body_too_large(found: u64, max: usize) -> Self {
         let text = format!("Request body({found} bytes) too large, max size: {max} bytes.");
         Self {
             close: true,

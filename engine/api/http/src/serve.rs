@@ -27,7 +27,7 @@ use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use wire::{Command, Failure};
 
 use crate::{
-    auth::{AclResolver, SyncAuthorizer},
+    auth::AclResolver,
     connection::{
         admission::Load,
         socket::{Connection, Phase, Serving},
@@ -239,11 +239,6 @@ impl<G: Gateway> HttpService<G> {
     /// The ACL resolver, which the native protocol uses too.
     pub fn acl_resolver(&self) -> Rc<AclResolver> {
         self.0.acl_resolver.clone()
-    }
-
-    /// Authorizes the catalog writes of this server's agent.
-    pub fn sync_authorizer(&self) -> SyncAuthorizer<G> {
-        SyncAuthorizer::new(self.0.acl_resolver.clone(), self.0.gateway.clone())
     }
 
     /// Number of blocking queries that wait or are being answered, and of watches.

@@ -8,7 +8,6 @@ pub use crate::{
         kv::{check_key, must_read},
         native::with_affiliation,
         routes::timers,
-        snapshot::warnings::{append, printable},
         txn::Level,
     },
     error::HttpError,
@@ -27,6 +26,7 @@ pub use crate::{
     },
     response::{
         json::{Style, document},
+        json_body::JsonBody,
         reply::{Content, Meta, Reply},
         sse::EventsBody,
         streams::Lifeline,

@@ -1,10 +1,10 @@
-//! Creates the services that are generic over the gateway: HTTP, the catalog of DNS, and anti-entropy.
+//! Creates the services that are generic over the gateway: HTTP, the catalog of DNS, and the reads of alias checks.
 //!
 //! The crate that names their gateway compiles them. These functions are not generic, so that is this crate.
 
 use std::{rc::Rc, sync::Arc};
 
-use curia_agent::{anti_entropy::AntiEntropy, remote_aliases, service::Agent};
+use curia_agent::{remote_aliases, service::Agent};
 use curia_config::http_limits::HttpLimits;
 use curia_dns::{Catalog, ClientCatalog, ServerCatalog};
 use curia_gateway::{ClusterView, audit::AuditLog};
@@ -59,11 +59,8 @@ pub fn dns_catalog(gateway: &AnyRouter, service: &HttpService<AnyRouter>) -> Box
     }
 }
 
-/// Starts the tasks that write `agent`'s registrations to the catalog, and that read what its alias checks follow.
-pub fn sync_agent(agent: &Rc<Agent>, gateway: &AnyRouter, service: &HttpService<AnyRouter>) {
-    let authorizer = service.sync_authorizer();
-    let anti_entropy = AntiEntropy::new(Rc::clone(agent), gateway.clone(), authorizer);
-    curia_runtime::spawn_local(anti_entropy.run()).detach();
+/// Starts the task that reads what `agent`'s alias checks follow.
+pub fn follow_aliases(agent: &Rc<Agent>, service: &HttpService<AnyRouter>) {
     let service = service.clone();
     let read = Box::new(move |request| service.read_for_agent(request));
     remote_aliases::start(Rc::clone(agent), read);

@@ -3,7 +3,7 @@
 //! The rows are produced a slice at a time, like any long result, and all from one point in time: each
 //! part reads a view of its table that was taken in the shard's turn. Unlike a list, an archive also
 //! reads the keys, so each value that is overwritten meanwhile stays in memory. The caller therefore
-//! spools the archive to a file at once (`engine/api/http/src/endpoints/snapshot/spool.rs`), so a slow
+//! spools the archive to a file at once (`engine/api/admin/src/snapshot/spool.rs`), so a slow
 //! client cannot prolong that.
 //!
 //! The order is Consul's: a row comes before the rows that depend on it.

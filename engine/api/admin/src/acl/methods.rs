@@ -7,9 +7,7 @@ use curia_gateway::{
     AnswerBody, Gateway, ServerRequests, Written, audit::Object, json_stream::JsonStream,
     metrics::Timed,
 };
-use curia_http::support::{
-    Call, HttpError, Meta, Outcome, ReadOptions, Reply, append, printable, reads,
-};
+use curia_http::support::{Call, HttpError, Meta, Outcome, ReadOptions, Reply, reads};
 use curia_io::random::random_uuid;
 use curia_login::{
     config::{Config, ConfigError, KeySource, check_type},
@@ -27,6 +25,7 @@ use serde_json::Value;
 use wire::{FailureKind, QueryBody, RefusalCode};
 
 use super::{expiry::EXPIRES_NS_MIN, ids, not_found};
+use crate::snapshot::warnings::{append, printable};
 
 /// Longest name of an auth method, bytes.
 const NAME_BYTES_MAX: usize = 128;

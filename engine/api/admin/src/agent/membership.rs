@@ -6,7 +6,7 @@
 use curia_config::SERVER_PORT;
 use curia_fsm::{catalog::DeregisterRequest, records::RecordOp};
 use curia_gateway::{AgentProcess, ClusterView, Gateway, JoinError, ServerInfo, ServerRequests};
-use curia_http::support::{Call, Content, Context, HttpError, Outcome, Reply, append, printable};
+use curia_http::support::{Call, Content, Context, HttpError, Outcome, Reply};
 use curia_membership::events::Occurrence;
 use curia_membership::operator::Operation;
 use curia_membership::wan::WanName;
@@ -16,6 +16,7 @@ use wire::{ClusterStatus, FailureKind};
 
 use super::members::await_pending_scan;
 use crate::raft::operation_error;
+use crate::snapshot::warnings::{append, printable};
 
 /// Consul's gossip ports, which scripts use in join addresses.
 const GOSSIP_PORTS: [&str; 2] = ["8301", "8302"];

@@ -3,13 +3,11 @@
 pub(crate) mod agent;
 pub(crate) mod catalog;
 pub(crate) mod kv;
-pub(crate) mod migration;
 mod named_ports;
 pub(crate) mod native;
 pub(crate) mod queries;
 pub(crate) mod routes;
 pub(crate) mod sessions;
-pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod txn;
 pub(crate) mod ui;

@@ -20,7 +20,7 @@ use curia_registry::local::Status;
 use curia_runtime::pacing::Work;
 use http::Method;
 
-use super::{agent, catalog, migration, queries, sessions, snapshot};
+use super::{agent, catalog, queries, sessions};
 use crate::{
     auth::{
         AclFilter,
@@ -201,11 +201,11 @@ macro_rules! served_routes { ($expand:ident) => { $expand! {
     }
     // They need what a restore needs.
     MIGRATION {
-        "/v1/operator/migration/attempt" [GET PUT] Rule(permissions::migration_attempt) => migration::attempt;
-        "/v1/operator/migration/attempt/{number}" [DELETE] Global(Acl, Write) => migration::abort;
-        "/v1/operator/migration/snapshot/{number}" [PUT] Global(Acl, Write) => migration::restore;
-        "/v1/operator/migration/standby/{node}" [PUT DELETE] Rule(permissions::standby) => migration::standby;
-        "/v1/operator/migration/status" [GET] Global(Acl, Write) => migration::status;
+        "/v1/operator/migration/attempt" [GET PUT] Rule(permissions::migration_attempt) => admin::migration::attempt;
+        "/v1/operator/migration/attempt/{number}" [DELETE] Global(Acl, Write) => admin::migration::abort;
+        "/v1/operator/migration/snapshot/{number}" [PUT] Global(Acl, Write) => admin::migration::restore;
+        "/v1/operator/migration/standby/{node}" [PUT DELETE] Rule(permissions::standby) => admin::migration::standby;
+        "/v1/operator/migration/status" [GET] Global(Acl, Write) => admin::migration::status;
     }
     CLUSTER {
         "/v1/operator/raft/activity" [GET] Global(Operator, Read) => admin::activity::answer, leader: Leader::ForWrites;
@@ -245,7 +245,7 @@ macro_rules! served_routes { ($expand:ident) => { $expand! {
     }
     // An archive contains all secrets.
     SNAPSHOT {
-        "/v1/snapshot" [GET PUT] Global(Acl, Write) => snapshot::answer;
+        "/v1/snapshot" [GET PUT] Global(Acl, Write) => admin::snapshot::answer;
     }
     CLUSTER {
         "/v1/status/leader" [GET] Nothing => admin::raft::leader;

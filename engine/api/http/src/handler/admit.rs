@@ -305,7 +305,7 @@ impl Admitted {
 
     /// Notes what a write has done.
     #[inline]
-    pub(crate) fn note(&self, effect: Effect) {
+    pub fn note(&self, effect: Effect) {
         if let Effect::Applied(index) = effect {
             self.applied_index.set(index);
         }

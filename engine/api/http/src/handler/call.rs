@@ -118,12 +118,12 @@ impl<'c> Call<'c> {
     }
 
     /// Refuses a body whose announced length exceeds `max` bytes.
-    pub(crate) fn announced(&self, max: usize) -> Result<(), HttpError> {
+    pub fn announced(&self, max: usize) -> Result<(), HttpError> {
         BodyLimit::fixed(max).check(self.body.announced()).map(drop)
     }
 
     /// The next piece of a streamed body; `None` at its end. The body timeout applies to each piece.
-    pub(crate) async fn next_piece(&mut self) -> Result<Option<Bytes>, HttpError> {
+    pub async fn next_piece(&mut self) -> Result<Option<Bytes>, HttpError> {
         self.connection.enter(Phase::Body);
         let piece = self.body.next_piece(self.request.connection).await;
         self.connection.enter(Phase::Serving);

@@ -92,7 +92,8 @@ pub(crate) struct ForDns;
 
 impl Shared {
     #[inline]
-    pub(crate) fn limits(&self) -> HttpLimits {
+    /// The limits that apply now.
+    pub fn limits(&self) -> HttpLimits {
         self.limits.get()
     }
 }

@@ -148,7 +148,7 @@ impl<'r, G: Gateway> Request<'r, G> {
     }
 
     /// Releases the request's permit.
-    pub(crate) fn release(&self) {
+    pub fn release(&self) {
         self.admitted.permit.set(None);
     }
 

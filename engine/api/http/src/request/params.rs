@@ -224,7 +224,7 @@ impl<'q> Params<'q> {
     }
 
     /// A parameter that only some endpoints know, and the one of `names` that it spells or misspells.
-    pub(crate) fn first_like(&self, names: &[&'static str]) -> Option<(&str, &'static str)> {
+    pub fn first_like(&self, names: &[&'static str]) -> Option<(&str, &'static str)> {
         self.others.iter().find_map(|(given, _)| {
             let meant = names.iter().find(|meant| is_misspelling(given, meant))?;
             Some((&**given, *meant))

@@ -52,7 +52,7 @@ impl ReadOptions {
     }
 
     /// The same in `consistent` mode.
-    pub(crate) fn confirmed(self) -> Self {
+    pub fn confirmed(self) -> Self {
         let mode = match self.freshness.mode {
             ReadMode::Default => ReadMode::Consistent,
             mode => mode,

@@ -299,17 +299,8 @@ pub(crate) fn number(out: &mut Vec<u8>, number: u64) {
 /// Any value as a document in `style`.
 pub fn document(value: &impl Serialize, style: Style) -> Bytes {
     let mut out = Vec::with_capacity(256);
-    let written = match style {
-        Style::Compact => serde_json::to_writer(&mut out, value),
-        Style::Pretty => {
-            let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-            let mut serializer = serde_json::Serializer::with_formatter(&mut out, formatter);
-            value.serialize(&mut serializer)
-        }
-    };
-    written.expect("strings and numbers into memory");
-    style.end(&mut out);
-    out.into()
+    serde_json::to_writer(&mut out, value).expect("strings and numbers into memory");
+    styled(out.into(), style)
 }
 
 #[cfg(test)]

@@ -42,7 +42,8 @@ pub struct JsonBody {
 }
 
 impl JsonBody {
-    pub(crate) fn new(text: JsonStream, style: Style) -> Self {
+    /// A body that sends `text` in `style`.
+    pub fn new(text: JsonStream, style: Style) -> Self {
         Self {
             taking: Some(take(text)),
             indenter: (style == Style::Pretty).then(Indenter::default),

@@ -53,10 +53,7 @@ impl Wan {
             asked: how.asked.clone(),
             hide_tokens: false,
         };
-        let mut explained: serde_json::Value = ask(gateway, mode, &explain.into()).await?;
-        // The query may have been deleted since.
-        let query = explained.get_mut("Query").map(serde_json::Value::take);
-        let Some(Ok(mut query)) = query.map(serde_json::from_value::<Definition>) else {
+        let Some(mut query) = definition(ask(gateway, mode, &explain.into()).await?) else {
             return Ok(local);
         };
         let datacenters = order(&query.service.failover, &others);
@@ -97,6 +94,11 @@ impl Wan {
         };
         Ok(curia_query::json(&parts).into())
     }
+}
+
+/// The query in an explanation; `None` if it has been deleted since its execution.
+fn definition(mut explained: serde_json::Value) -> Option<Definition> {
+    serde_json::from_value(explained.get_mut("Query")?.take()).ok()
 }
 
 /// The datacenters to try, each once: the nearest, then the named ones. `others` are the known ones by distance.

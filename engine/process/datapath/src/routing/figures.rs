@@ -196,7 +196,7 @@ impl Router {
             name: it.server.name,
             address: it.server.address,
             is_voter: it.server.voter,
-            response: it.response.decoded(),
+            response: it.response.figures(),
         });
         let info = self.info();
         let id = self.raft_id();

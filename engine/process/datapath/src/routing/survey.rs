@@ -9,7 +9,7 @@ use bytes::Bytes;
 use curia_gateway::{ClusterView, cluster_events::ClusterEvents};
 use curia_membership::{
     operator::Operation,
-    status::Response,
+    status::{Observation, Response},
     survey::{Resources, Topic},
 };
 use curia_query::json;
@@ -51,7 +51,7 @@ impl Router {
         let meters = self.0.event_loop.status_cache.meter().meters();
         Bytes::from(match topic {
             Topic::Resources => json(&self.resources(meters.uptime())),
-            Topic::Status => json(&self.figures()),
+            Topic::Status => self.figures().encode(),
             Topic::Probe => json(&" ".repeat(PROBE_BYTES)),
             Topic::Ping => json(&()),
             Topic::SelfTest => json(&self.self_test().await),
@@ -90,8 +90,7 @@ impl Router {
     /// The JSON of a [`Survey`](curia_membership::survey::Survey) of all servers. On the system shard's executor.
     pub(super) async fn survey(&self, topic: Topic) -> Bytes {
         if topic == Topic::Status {
-            let members = self.observe_members().await;
-            return json(&Vec::from_iter(members.iter().map(|it| (&it.name, it)))).into();
+            return Observation::encode_survey(&self.observe_members().await).into();
         }
         let info = self.info();
         let pair =

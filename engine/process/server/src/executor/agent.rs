@@ -3,8 +3,9 @@
 use std::{rc::Rc, sync::Arc};
 
 use bytes::Bytes;
-use curia_agent::{service::Agent, sync::OwnNode};
+use curia_agent::{anti_entropy::AntiEntropy, service::Agent, sync::OwnNode};
 use curia_datapath::services;
+use curia_gateway::auth::SyncAuthorizer;
 use curia_registry::{configured::Configured, events::UserEvent};
 use curia_runtime::dial;
 use wire::FrameKind;
@@ -36,7 +37,11 @@ impl Executor {
         let security = Rc::clone(&self.greeter.security);
         let configured = Configured::of(config);
         let agent = Agent::start(own, data, tokens, security, configured, broadcast_event);
-        services::sync_agent(&agent, &self.gateway, &self.service);
+        let gateway = &services::http_context(&self.service).gateway;
+        let authorizer = SyncAuthorizer::new(self.service.acl_resolver(), gateway.clone());
+        let anti_entropy = AntiEntropy::new(Rc::clone(&agent), gateway.clone(), authorizer);
+        curia_runtime::spawn_local(anti_entropy.run()).detach();
+        services::follow_aliases(&agent, &self.service);
         self.calls.settle(agent);
     }
 }

@@ -119,6 +119,14 @@ pub struct Status {
 }
 
 impl Status {
+    /// Parses the document.
+    ///
+    /// # Errors
+    /// If it is not a status.
+    pub fn decode(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
+    }
+
     /// A status that knows only these problems.
     pub(super) fn of(problems: Vec<Problem>) -> Self {
         let mut status = Self {

@@ -24,6 +24,12 @@ pub struct Observation {
 }
 
 impl Observation {
+    /// The JSON of a [`Survey`](crate::survey::Survey) with these observations.
+    pub fn encode_survey(members: &[Self]) -> Vec<u8> {
+        let pairs = Vec::from_iter(members.iter().map(|member| (&member.name, member)));
+        serde_json::to_vec(&pairs).expect("plain data")
+    }
+
     pub(super) fn figures(&self) -> Option<&Figures> {
         match &self.response {
             Response::Report(figures) => Some(figures),
@@ -63,6 +69,11 @@ pub enum Response<T> {
 }
 
 impl Response<Bytes> {
+    /// Decodes a report of figures. It is not generic, so that this crate compiles the decoder.
+    pub fn figures(self) -> Response<Box<Figures>> {
+        self.decoded()
+    }
+
     /// Decodes the report.
     pub fn decoded<T: DeserializeOwned>(self) -> Response<T> {
         match self {
@@ -180,6 +191,13 @@ pub struct Figures {
     pub protection: Protection,
     /// What its shards wait for before they take part.
     pub waits: Vec<Wait>,
+}
+
+impl Figures {
+    /// The JSON of the report.
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("plain data")
+    }
 }
 
 /// What an agent leaves unprotected.

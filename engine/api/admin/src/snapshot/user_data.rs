@@ -16,6 +16,7 @@ use curia_gateway::{
     dynamic::{DynGateway, DynRows},
     json_elements::Elements,
 };
+use curia_http::support::HttpError;
 use curia_membership::status::SNAPSHOT_LOCK_KEY;
 use curia_query::{
     AclQuery, CatalogQuery, ConfigQuery, PreparedQueryRead, RecordQuery, SessionQuery,
@@ -26,8 +27,6 @@ use curia_query::{
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use wire::{Index, Query, QueryBody, ReadMode, Wait, texts};
-
-use crate::error::HttpError;
 
 /// A kind of data that users write.
 #[derive(Clone, Copy)]

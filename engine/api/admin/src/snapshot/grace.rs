@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use curia_fsm::cluster_facts::ClusterFact;
 use curia_gateway::{Gateway, ServerRequests, dynamic::DynGateway};
+use curia_http::support::HttpError;
 use curia_runtime::clock::unix_time;
 use curia_syntax::durations::parse_duration;
 use wire::ShardId;
-
-use crate::error::HttpError;
 
 /// Longest grace period.
 const GRACE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -15,6 +15,7 @@ use curia_gateway::{
     dynamic::DynGateway,
     restores::replication_state,
 };
+use curia_http::support::HttpError;
 use curia_query::{AclQuery, RecordQuery, acl::Duties};
 use http::StatusCode;
 use serde::Deserialize;
@@ -26,7 +27,6 @@ use super::{
     steps::index_of,
     user_data::{UserData, all_tokens, any_slice},
 };
-use crate::error::HttpError;
 
 /// What an archive is compared by, and the losses that the caller accepts.
 pub(super) struct Guard {

@@ -39,29 +39,18 @@ use curia_gateway::{
     metrics::Counted,
     watermark::position,
 };
+use curia_http::support::{
+    self, Call, Content, Demand, HttpError, JsonBody, Outcome, ReadOptions, Reply, Style,
+};
 use curia_io::random::random_uuid;
 use curia_query::RecordQuery;
 use futures_lite::stream;
 use guard::Guard;
 use http::{HeaderValue, Method, StatusCode, header};
+use spool::{ArchiveWorker, FILE_PIECE_BYTES, Spool, SpoolFile, Staged, Target, read_on};
 pub(super) use steps::Purpose;
 use steps::Steps;
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
-
-use crate::{
-    connection::admission::Demand,
-    endpoints::snapshot::spool::{
-        ArchiveWorker, FILE_PIECE_BYTES, Spool, SpoolFile, Staged, Target, read_on,
-    },
-    error::HttpError,
-    handler::call::{Call, Outcome},
-    request::reads::ReadOptions,
-    response::{
-        json::Style,
-        json_body::JsonBody,
-        reply::{self, Content, Reply},
-    },
-};
 
 /// Memory that a key takes in the state beside its row, bytes.
 const KEY_OVERHEAD_BYTES: u64 = 64;
@@ -114,7 +103,7 @@ async fn read_shards(
     shards: u16,
     mode: ReadMode,
     max_stale_ms: Option<u64>,
-) -> Result<(reply::Meta, Vec<JsonStream>), HttpError> {
+) -> Result<(support::Meta, Vec<JsonStream>), HttpError> {
     let query = |mode| Query {
         mode,
         min_index: Index(0),
@@ -130,13 +119,13 @@ async fn read_shards(
         if max_stale_ms.is_some_and(|most| answer.last_contact_ms > most) {
             answer = server.read_shard(shard, query(ReadMode::Default)).await?;
         }
-        metas.push(reply::Meta::of(&answer));
+        metas.push(support::Meta::of(&answer));
         let AnswerBody::Document(text) = answer.body else {
             return Err(HttpError::internal("internal error: a shard sent no rows"));
         };
         rows.push(text);
     }
-    let all = metas.into_iter().reduce(|a, b| reply::Meta {
+    let all = metas.into_iter().reduce(|a, b| support::Meta {
         index: match has_watermark {
             true => a.index.max(b.index),
             false => a.index + b.index,

@@ -4,18 +4,15 @@
 
 use curia_fsm::migration::{Attempt, MigrationStep, Phase, Report};
 use curia_gateway::{AnswerBody, ClusterView, Gateway, ServerRequests, dynamic::DynRows};
+use curia_http::support::{
+    Call, Content, HttpError, Meta, Outcome, ReadOptions, Reply, decode, reads,
+};
 use curia_query::migration::MigrationQuery;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use wire::{FailureKind, QueryBody, ShardId};
 
-use super::snapshot::{self, Purpose};
-use crate::{
-    error::HttpError,
-    handler::call::{Call, Outcome, decode},
-    request::reads::{self, ReadOptions},
-    response::reply::{Content, Meta, Reply},
-};
+use crate::snapshot::{self, Purpose};
 
 /// Longest timeout of an attempt, ms.
 const TIMEOUT_MS_MAX: u64 = 300_000;

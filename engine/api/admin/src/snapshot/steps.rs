@@ -25,6 +25,7 @@ use curia_gateway::{
     ClusterView, Gateway, ServerRequests, Written, dynamic::DynGateway,
     restores::replication_state, session_outbox, watermark::position,
 };
+use curia_http::support::HttpError;
 use curia_runtime::{clock::unix_time, task::JoinHandle, timer::sleep};
 use wire::{Failure, FailureKind, Index, Query, QueryBody, ReadMode, ShardId, Wait};
 
@@ -33,7 +34,6 @@ use super::{
     not_read,
     spool::{ArchiveWorker, Staged},
 };
-use crate::error::HttpError;
 
 /// How long a step is retried while leaders change or a WAL prepares its next segment.
 const TIMEOUT: Duration = Duration::from_secs(60);

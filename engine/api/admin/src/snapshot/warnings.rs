@@ -28,7 +28,7 @@ pub(super) fn logged(notes: &[String]) -> Vec<String> {
 }
 
 /// A note as the text of a header.
-pub fn printable(note: &str) -> String {
+pub(crate) fn printable(note: &str) -> String {
     const CUT: &str = "...";
     let mut text = String::new();
     for letter in note.chars() {
@@ -45,7 +45,7 @@ pub fn printable(note: &str) -> String {
 }
 
 /// Adds a header per warning. Those beyond `HEADERS_BYTES_MAX` are counted in one more.
-pub fn append(warnings: &[String], headers: &mut HeaderMap) {
+pub(crate) fn append(warnings: &[String], headers: &mut HeaderMap) {
     let mut add = |text: &str| {
         let value = HeaderValue::from_str(text).expect("printable ASCII");
         headers.append(WARNING, value);
