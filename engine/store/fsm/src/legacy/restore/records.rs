@@ -3,7 +3,7 @@
 //! In each table, identical rows stay and all others are removed before the archive's rows are
 //! inserted, because those may reuse the names of removed rows. Derived data is rebuilt afterwards.
 
-use std::collections::BTreeMap;
+use std::{any::Any, collections::BTreeMap};
 
 use curia_state::{
     RecordRow, Tables, Txn,
@@ -27,14 +27,18 @@ use crate::{
     sessions,
 };
 
-/// Rows of one table by their primary keys.
-type Wanted<D> = BTreeMap<Vec<u8>, <D as TableDef>::Row>;
+/// Rows of one table by their primary keys. Their type is erased, so that all tables share the code of one map.
+type Wanted = BTreeMap<Vec<u8>, Box<dyn Any>>;
+
+fn row_of<D: TableDef>(row: &Box<dyn Any>) -> &D::Row {
+    row.downcast_ref().expect("a row of this table")
+}
 
 macro_rules! records {
     ($($field:ident: $Def:ident,)*) => {
         /// The records of an archive.
         #[derive(Default)]
-        pub(super) struct Records { $($field: Wanted<$Def>,)* }
+        pub(super) struct Records { $($field: Wanted,)* }
 
         impl Records {
             pub(super) fn take(&mut self, table: u16, bytes: &[u8]) -> Result<(), RestoreError> {
@@ -76,16 +80,16 @@ records! {
     acl_binding_rules: AclBindingRules,
 }
 
-fn take<D: TableDef>(wanted: &mut Wanted<D>, bytes: &[u8]) -> Result<(), RestoreError> {
+fn take<D: TableDef>(wanted: &mut Wanted, bytes: &[u8]) -> Result<(), RestoreError> {
     let row = D::Row::decode(bytes)?;
     D::primary().keys_of(&row, &mut Default::default())?;
-    wanted.insert(row.key().to_vec(), row);
+    wanted.insert(row.key().to_vec(), Box::new(row));
     Ok(())
 }
 
 /// Replaces a table with the archive's. Deleted and changed rows are removed first, because new rows may
 /// reuse their unique names.
-fn replace<D, T>(txn: &mut Txn<'_>, index: Index, mut wanted: Wanted<D>) -> Result<(), RestoreError>
+fn replace<D, T>(txn: &mut Txn<'_>, index: Index, mut wanted: Wanted) -> Result<(), RestoreError>
 where
     D: InSchema<Row = RecordRow<T>>,
     T: Restored,
@@ -100,7 +104,7 @@ where
     let mut gone: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
     let mut held = D::of(txn.tables()).view().cursor();
     while held.scan(|old| {
-        let new = wanted.get(old.key());
+        let new = wanted.get(old.key()).map(row_of::<D>);
         match new.is_some_and(|new| is_same::<T>(new, old)) {
             true => drop(wanted.remove(old.key())),
             false => drop(gone.insert(old.key().to_vec(), old.create_index())),
@@ -111,6 +115,7 @@ where
         txn.remove::<D>(key);
     }
     for (key, row) in wanted {
+        let row = row_of::<D>(&row);
         let created = gone.get(&key).copied().unwrap_or(index.0);
         let record = row.with_indexes(created, index.0);
         txn.put_record::<D, _>(record).map_err(|error| {
@@ -123,7 +128,7 @@ where
 
 /// Invalidates the sessions that the archive lacks. Their holders do not know yet, so the usual lock-delay
 /// applies to their keys.
-fn end_others(txn: &mut Txn<'_>, index: Index, wanted: &Wanted<Sessions>) {
+fn end_others(txn: &mut Txn<'_>, index: Index, wanted: &Wanted) {
     let mut ended = Vec::new();
     let mut held = txn.tables().sessions.view().cursor();
     while held.scan(|session| {
@@ -141,11 +146,12 @@ fn end_others(txn: &mut Txn<'_>, index: Index, wanted: &Wanted<Sessions>) {
 fn keep_servers(
     tables: &Tables,
     servers: &[String],
-    wanted: &mut Wanted<Nodes>,
+    wanted: &mut Wanted,
 ) -> Result<(), RestoreError> {
     for server in servers.iter().filter_map(|id| nodes::by_id(tables, id)) {
         let has_its_id = |node: &Node| node.id.eq_ignore_ascii_case(&server.id);
-        let Some(other) = wanted.get(server.key()).filter(|row| !has_its_id(row)) else {
+        let other = wanted.get(server.key()).map(row_of::<Nodes>);
+        let Some(other) = other.filter(|row| !has_its_id(row)) else {
             continue;
         };
         let node = Node {
@@ -155,15 +161,18 @@ fn keep_servers(
             ..Node::clone(other)
         };
         // The archive may hold this id under an earlier node name, and ids must be unique.
-        for row in wanted.values_mut().filter(|row| has_its_id(row)) {
+        for row in wanted
+            .values_mut()
+            .filter(|row| has_its_id(row_of::<Nodes>(row)))
+        {
             let former = Node {
                 id: String::new(),
-                ..Node::clone(row)
+                ..Node::clone(row_of::<Nodes>(row))
             };
-            *row = RecordRow::new(former)?;
+            *row = Box::new(RecordRow::new(former)?);
         }
         let row = RecordRow::new(node)?;
-        wanted.insert(row.key().to_vec(), row);
+        wanted.insert(row.key().to_vec(), Box::new(row));
     }
     Ok(())
 }
