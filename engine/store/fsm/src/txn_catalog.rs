@@ -29,7 +29,10 @@ use crate::{
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct MixedTxn {
     /// The operations, at most [`limits::TXN_OPS_MAX`].
-    #[serde(deserialize_with = "at_most")]
+    #[serde(
+        serialize_with = "curia_state::msgpack::list",
+        deserialize_with = "at_most"
+    )]
     pub ops: Vec<MixedOp>,
 }
 

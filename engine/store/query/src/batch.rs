@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use curia_fsm::records::packed;
-use curia_state::Tables;
+use curia_state::{Tables, msgpack};
 use serde::{Deserialize, Serialize};
 
 use crate::{Document, QueryFamily, RecordQuery, TooLong, list::Made};
@@ -12,7 +12,7 @@ pub const BATCH_QUERIES_MAX: usize = 256;
 
 /// Queries whose result is the array of their results. Only servers send it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct BatchQuery(pub Vec<RecordQuery>);
+pub struct BatchQuery(#[serde(serialize_with = "msgpack::list")] pub Vec<RecordQuery>);
 
 impl BatchQuery {
     /// The body of a record query.

@@ -64,6 +64,7 @@ request! {
     /// Creates or updates tokens atomically. Consul: `structs.ACLTokenBatchSetRequest`.
     TokenSet {
         /// The tokens. In an update, an empty secret or a zero expiration time keeps the stored value.
+        #[serde(serialize_with = "curia_state::msgpack::list")]
         tokens: Vec<AclToken>,
         /// Whether to create the tokens. If false, each must exist.
         create: bool,
@@ -86,6 +87,7 @@ request! {
     /// Creates or updates policies atomically. Consul: `structs.ACLPolicyBatchSetRequest`.
     PolicySet {
         /// The policies.
+        #[serde(serialize_with = "curia_state::msgpack::list")]
         policies: Vec<AclPolicy>,
         /// Whether to create the policies. If false, each must exist.
         create: bool,
@@ -104,6 +106,7 @@ request! {
     /// Creates or updates roles atomically. Consul: `structs.ACLRoleBatchSetRequest`.
     RoleSet {
         /// The roles.
+        #[serde(serialize_with = "curia_state::msgpack::list")]
         roles: Vec<AclRole>,
         /// Whether to create the roles. If false, each must exist.
         create: bool,

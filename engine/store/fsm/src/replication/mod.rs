@@ -73,6 +73,7 @@ pub enum Replication {
         /// Objects that the source lacks.
         delete: Vec<Id>,
         /// Objects that are new or changed.
+        #[serde(serialize_with = "curia_state::msgpack::list")]
         put: Vec<Object>,
     },
 }

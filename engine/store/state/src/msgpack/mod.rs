@@ -17,17 +17,28 @@ use reader::{Reader, Token};
 use rmp::Marker;
 use rmp_serde::decode::Error as Cause;
 use serde::{
-    Deserialize, Deserializer,
+    Deserialize, Deserializer, Serialize, Serializer,
     de::{
         self, DeserializeSeed, EnumAccess, Error as _, Expected, IntoDeserializer, MapAccess,
         SeqAccess, Unexpected, VariantAccess, Visitor,
     },
     forward_to_deserialize_any,
+    ser::SerializeTupleStruct,
 };
 
 /// Decodes the value at the start of `bytes`, and ignores any bytes after it.
 pub fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
     T::deserialize(&mut Reader::new(bytes))
+}
+
+/// Encodes a list, for `serialize_with`. The bytes are those of a sequence, for which `rmp_serde` compiles the encoder
+/// of the items twice.
+pub fn list<S: Serializer>(items: &[impl Serialize], serializer: S) -> Result<S::Ok, S::Error> {
+    let mut list = serializer.serialize_tuple_struct("", items.len())?;
+    for item in items {
+        list.serialize_field(item)?;
+    }
+    list.end()
 }
 
 /// Bytes that are not MessagePack of the expected type. It is one pointer, which keeps every `Result` small.
