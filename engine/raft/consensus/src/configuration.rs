@@ -4,6 +4,7 @@
 //! names and addresses. It is the part of a stored [`wire::PeerSet`] that a [`wire::Bootstrap`] table holds.
 
 use bytes::Bytes;
+use curia_collections::ColdSort;
 use raft::eraftpb::ConfState;
 use wire::{Bootstrap, ClusterId, Member, PeerSet, ServerId, WireError};
 
@@ -24,7 +25,7 @@ impl Configuration {
         for member in &mut members {
             member.leader = false;
         }
-        members.sort_by_key(|member| member.raft_id);
+        members.cold_sort_by_key(|member| member.raft_id);
         Self {
             cluster_id,
             shards,

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use curia_collections::Outlined;
 use curia_consensus::TickFeeder;
 use curia_fault::mutant;
 use curia_wal::{Log, LogStats, Progress};
@@ -79,7 +80,7 @@ struct FullLog {
 pub struct Core {
     config: CoreConfig,
     log: Log,
-    shards: BTreeMap<ShardId, Shard>,
+    shards: Outlined<BTreeMap<ShardId, Shard>>,
     feeder: TickFeeder,
     budget: TurnBudget,
     now_ns: u64,
@@ -111,7 +112,7 @@ impl Core {
             config,
             room: LogRoom::of(&log),
             log,
-            shards,
+            shards: shards.into(),
             feeder,
             budget: TurnBudget::new(TURN_UNITS_MAX),
             now_ns,
@@ -209,11 +210,11 @@ impl Core {
             self.room = LogRoom::of(&self.log);
         }
         if let Some(scrubber) = &mut self.scrubber {
-            let (log, shards) = (&mut self.log, &mut self.shards);
+            let (log, shards) = (&mut self.log, &mut *self.shards);
             scrubber.read(now_ns, self.config.tick_ns, log, shards, effects);
         }
         self.describe_disk(self.is_full());
-        for (id, shard) in &mut self.shards {
+        for (id, shard) in self.shards.iter_mut() {
             effects.work.shard = *id;
             shard.propose(now_ns, &mut self.room, effects);
             shard.replicate(now_ns, &mut self.log, effects);
@@ -309,7 +310,7 @@ impl Core {
         }
         let pinned = self.log.pinned();
         let (durable, is_full) = (self.log.durable_lsn(), self.is_full());
-        for (id, shard) in &mut self.shards {
+        for (id, shard) in self.shards.iter_mut() {
             // If entries are still uncommitted when a full leader is to yield, the followers are full too, and a new
             // leader could commit nothing. So the leader stays. One that cannot answer reads yields anyway: a
             // successor without those entries may commit its own.
@@ -332,7 +333,7 @@ impl Core {
 
     /// Sets the limits of the log, and gives each shard its share of the disk.
     fn divide_space(&mut self, now_ns: u64, effects: &mut Effects) {
-        let (log, shards) = (&mut self.log, &mut self.shards);
+        let (log, shards) = (&mut self.log, &mut *self.shards);
         log.scale_to(shards.values().map(Shard::snapshot_bytes).sum());
         let divided = self.usable_bytes.map(|usable| {
             let mut usage = Usage {

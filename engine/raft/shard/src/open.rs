@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use curia_collections::{ColdSort, Outlined};
 use curia_consensus::{EntryStore, Replica, ReplicaConfig};
 use curia_fault::mutant;
 use curia_fsm::{Fsm, FsmError, Outcome};
@@ -156,7 +157,8 @@ pub fn open_shards(
     snapshot_disk: &dyn Disk,
     now_ns: u64,
 ) -> Result<OpenedShard, OpenError> {
-    let mut opened = OpenedShard::new();
+    // Compiles the drop code of the core's shards in this crate, for all later ones.
+    let mut opened = Outlined::<OpenedShard>::default();
     let mut loaded = Vec::new();
     for shard in shards {
         let found = recovered.shards.get(shard);
@@ -175,7 +177,7 @@ pub fn open_shards(
         }
         opened.insert(*shard, member);
     }
-    Ok(opened)
+    Ok(std::mem::take(&mut *opened))
 }
 
 #[allow(clippy::too_many_arguments)]
@@ -395,7 +397,7 @@ fn remove_leftovers(
             })?;
         }
     }
-    kept.sort();
+    kept.cold_sort();
     Ok(kept)
 }
 

@@ -9,6 +9,8 @@
 
 use std::collections::BTreeMap;
 
+use curia_collections::ColdSort;
+
 use crate::{Layer, Rules, RulesError, node_identity, service_identity};
 
 /// Shortest policy that gets a layer of its own, bytes.
@@ -124,7 +126,7 @@ impl Compiler {
     pub fn groups(mut layers: Vec<Layer>) -> Vec<Vec<Layer>> {
         let is_few = layers.len() <= UNMERGED_POLICIES_MAX;
         // The order of a token's policies must not matter.
-        layers.sort_by_key(Layer::address);
+        layers.cold_sort_by_key(Layer::address);
         let mut groups: Vec<Vec<Layer>> = Vec::new();
         let mut rules = 0;
         for layer in layers {

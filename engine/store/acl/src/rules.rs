@@ -18,8 +18,9 @@
 //! known one: a misspelt `key_prefix "" { policy = "deny" }` would grant what it was meant to deny. A stored policy may
 //! come from Consul, and is never refused for these.
 
-use std::{collections::BTreeMap, fmt, sync::LazyLock};
+use std::{fmt, sync::LazyLock};
 
+use curia_collections::Collect;
 use curia_syntax::{go_compat::quote, hcl, hcl::Node, suggest::nearest};
 
 use crate::{Access, Resource, authorizer::folded};
@@ -160,12 +161,9 @@ impl Rules {
         })?;
         let (mut rules, mut path) = (Self::default(), Path::default());
         let mut denials = Vec::new();
-        let last_levels = BTreeMap::from_iter(
-            members
-                .iter()
-                .enumerate()
-                .filter_map(|(number, (word, _))| Some((whole_resource(word)?, number))),
-        );
+        let last_levels = (members.iter().enumerate())
+            .filter_map(|(number, (word, _))| Some((whole_resource(word)?, number)))
+            .collect_map();
         for (number, (word, node)) in members.into_iter().enumerate() {
             if whole_resource(&word).is_some_and(|resource| last_levels[resource] != number) {
                 continue;

@@ -1,5 +1,6 @@
 //! Converts parts of Consul's structures into parts of curia's records.
 
+use curia_collections::Collect;
 use curia_definitions::service_fields::single_port;
 use curia_fsm::catalog::CATALOG_NAME_BYTES_MAX;
 use curia_state::records::{
@@ -46,7 +47,7 @@ pub(super) fn service_of(
                 let (address, port) = (place.address, losses.unsigned(PORT, place.port));
                 (tag, ServiceAddress { address, port })
             })
-            .collect(),
+            .collect_map(),
         meta: given.meta,
         port: single_port(losses.unsigned(PORT, given.port), named),
         socket_path: given.socket_path,

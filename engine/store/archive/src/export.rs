@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use GoType::{Bool, Int, List, Map, Struct, Text, Uint};
+use curia_collections::Collect;
 use curia_fsm::catalog::{META_PAIRS_MAX, check_meta};
 use curia_state::locality;
 use curia_state::records::{JsonText, Service};
@@ -35,11 +36,13 @@ pub(super) fn service_meta(service: &Service) -> BTreeMap<String, String> {
     if check_meta("Service", &meta).is_ok() {
         return meta;
     }
-    let is_valid = |pair: &(String, String)| check_meta("Service", &[pair.clone()].into()).is_ok();
+    let is_valid = |pair: &(String, String)| {
+        check_meta("Service", &[pair.clone()].into_iter().collect_map()).is_ok()
+    };
     meta.into_iter()
         .filter(is_valid)
         .take(META_PAIRS_MAX)
-        .collect()
+        .collect_map()
 }
 
 /// The type that Consul decodes a value into.

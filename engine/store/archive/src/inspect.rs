@@ -4,6 +4,8 @@
 
 use std::{collections::BTreeMap, io::Read};
 
+use curia_collections::ColdSort;
+
 use super::{ArchiveError, consul, rows::Rows};
 
 /// Some of an archive's rows.
@@ -84,6 +86,6 @@ fn sorted(counts: Counts) -> Vec<Stats> {
         .into_iter()
         .map(|(name, (count, bytes))| Stats { name, count, bytes })
         .collect();
-    all.sort_by_key(|stats| std::cmp::Reverse(stats.bytes));
+    all.cold_sort_by_key(|stats| std::cmp::Reverse(stats.bytes));
     all
 }

@@ -70,7 +70,8 @@ fn digest(kind: &str, name: &str) -> u128 {
 
 fn managed_until_ns(tables: &Tables, datacenter: &str) -> u64 {
     // A leader creates the built-in policy if the archive lacks it.
-    let mut levels = BTreeMap::from([(GLOBAL_MANAGEMENT.id.to_owned(), Access::Write)]);
+    let mut levels = BTreeMap::new();
+    levels.insert(GLOBAL_MANAGEMENT.id.to_owned(), Access::Write);
     let mut policies = tables.acl_policies.view().cursor();
     while policies.scan(|policy| {
         if let Some(level) = acl_level(policy, datacenter) {

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, fmt, io, io::Read};
 
+use curia_collections::Collect;
 use curia_state::records::RECORD_BYTES_MAX;
 use curia_syntax::times::rfc3339;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, de::DeserializeOwned};
@@ -107,7 +108,7 @@ impl<T: Field> Field for BTreeMap<String, T> {
         let pairs = pairs.into_iter();
         pairs
             .map(|(key, value)| (String::decode(key), or_zero(value)))
-            .collect()
+            .collect_map()
     }
 }
 

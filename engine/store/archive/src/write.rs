@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use curia_collections::Collect;
 use curia_fsm::catalog::nodes;
 use curia_state::{
     Tables, locality,
@@ -256,7 +257,7 @@ fn service(held: &Service) -> consul::Service {
         service: held.service.clone(),
         tags: held.tags.clone(),
         address: held.address.clone(),
-        tagged_addresses: held.tagged_addresses.iter().map(address).collect(),
+        tagged_addresses: held.tagged_addresses.iter().map(address).collect_map(),
         meta: export::service_meta(held),
         locality: locality_of(&held.meta),
         port: held.port.into(),

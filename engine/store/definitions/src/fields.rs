@@ -287,10 +287,13 @@ impl<'a> Fields<'a> {
     ) -> BTreeMap<String, T> {
         self.read(name, wanted, |value| match self.unwrapped(value) {
             Value::Null if !self.is_strict() => Some(BTreeMap::new()),
-            Value::Object(members) => members
-                .iter()
-                .map(|(name, value)| Some((name.clone(), read(value)?)))
-                .collect(),
+            Value::Object(members) => {
+                let mut all = BTreeMap::new();
+                for (name, value) in members {
+                    all.insert(name.clone(), read(value)?);
+                }
+                Some(all)
+            }
             _ => None,
         })
         .unwrap_or_default()

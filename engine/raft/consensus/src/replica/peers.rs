@@ -11,6 +11,7 @@
 //!   from before it was deposed could form a majority of the newer set.
 
 use bytes::Bytes;
+use curia_collections::ColdSort;
 use curia_fault::mutant;
 use curia_wal::Log;
 use raft::{
@@ -186,7 +187,7 @@ impl Replica {
         let ids = peers.members.iter().chain(&self.peers.members);
         let mut ids: Vec<ServerId> = ids.map(|member| member.raft_id).collect();
         ids.retain(|id| vote(&peers, *id) != vote(&self.peers, *id));
-        ids.sort_by_key(|id| (!peers.is_voter(*id), *id));
+        ids.cold_sort_by_key(|id| (!peers.is_voter(*id), *id));
         ids.dedup();
         for id in ids {
             let mut single = ConfChangeSingle::default();
