@@ -2,7 +2,7 @@
 //!
 //! A request for a shard of this executor goes into the mailbox. Any other joins a batch, which leaves when it is
 //! full or when the tasks that are ready have run: one message and at most one wake-up, without a timer. The
-//! bookkeeping is in [`curia_shard::crossing`]. Equal blocking queries [share a call](super::shared_calls).
+//! bookkeeping is in [`curia_shard::crossing`]. Equal blocking queries share a call (`shared_calls.rs`).
 //!
 //! Invariants: a shard's executor never waits for a front; a request is refused for overload before it is queued.
 
