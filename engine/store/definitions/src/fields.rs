@@ -4,7 +4,11 @@
 //! counts as absent. A mistake is recorded and the field counts as absent, so that parsing continues.
 
 use std::{
-    cell::RefCell, collections::BTreeMap, fmt::Display, ops::RangeInclusive, time::Duration,
+    cell::{LazyCell, RefCell},
+    collections::BTreeMap,
+    fmt::Display,
+    ops::RangeInclusive,
+    time::Duration,
 };
 
 use curia_syntax::{
@@ -460,11 +464,13 @@ impl<'a> Fields<'a> {
 /// [`FieldError::Misspelt`].
 pub fn check_spelling<'n>(
     unknown: impl Iterator<Item = &'n str>,
-    absent: impl Iterator<Item = &'n str> + Clone,
+    absent: impl Iterator<Item = &'n str>,
 ) -> Result<(), FieldError> {
+    // Finding them takes a lookup for each field, and a body may have 60,000 unknown names.
+    let absent = LazyCell::new(|| Vec::from_iter(absent));
     for name in unknown {
-        if let Some(meant) = absent.clone().find(|field| is_near_miss(name, field)) {
-            return Err(FieldError::Misspelt(name.to_owned(), meant.to_owned()));
+        if let Some(meant) = absent.iter().find(|field| is_near_miss(name, field)) {
+            return Err(FieldError::Misspelt(name.to_owned(), (*meant).to_owned()));
         }
     }
     Ok(())
