@@ -60,7 +60,7 @@ pub(crate) async fn answer(call: &mut Call<'_>) -> Outcome {
         .into_iter()
         .map(|(server, Recorded { time_ns, mut end })| {
             // Several shards together may name more keys, and the one that was asked for must stay.
-            end.keys.cold_sort_by_key(|it| Some(it.as_str()) != key);
+            end.keys.cold_sort_by_key(|held| Some(held.as_str()) != key);
             end.more_keys |= end.keys.len() > END_KEYS_MAX;
             end.keys.truncate(END_KEYS_MAX);
             ShownEnd {

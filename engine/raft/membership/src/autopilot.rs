@@ -318,7 +318,9 @@ fn shrink(view: &View, server: &Server) -> Option<Change> {
 /// The result is below the limit, so that a zone that returns can be promoted.
 fn zone_voters(view: &View) -> usize {
     let eligible = view.servers.iter().filter(|it| !it.is_read_replica());
-    let zones = eligible.filter_map(|it| view.zone(it)).collect_set();
+    let zones = eligible
+        .filter_map(|server| view.zone(server))
+        .collect_set();
     let without_zone = view.voters().filter(|it| view.zone(it).is_none());
     (zones.len() + without_zone.count()).clamp(VOTERS_MIN, VOTERS_MAX - 1)
 }

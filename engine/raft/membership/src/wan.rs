@@ -228,7 +228,9 @@ impl WanPool {
     /// This datacenter, then the others by their median round trip, then the unreachable ones.
     pub fn datacenters(&self) -> Vec<String> {
         let present = self.members().filter(|it| it.status <= WanStatus::Failed);
-        let mut others = present.map(|it| &it.server.name.datacenter).collect_set();
+        let mut others = present
+            .map(|member| &member.server.name.datacenter)
+            .collect_set();
         others.remove(&self.own.datacenter);
         let mut names: Vec<String> = others.into_iter().cloned().collect();
         names.cold_sort_by_cached_key(|name| {

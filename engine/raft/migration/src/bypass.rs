@@ -50,7 +50,7 @@ pub fn sessions<'s>(all: impl Iterator<Item = &'s Session>, standbys: &Nodes) ->
 }
 
 fn nodes(sessions: &[&Session]) -> String {
-    named(sessions.iter().map(|it| &it.node).collect_set())
+    named(sessions.iter().map(|session| &session.node).collect_set())
 }
 
 /// Why a switch could lose writes or give a lock two holders. `sessions` are those that bypass the hold.

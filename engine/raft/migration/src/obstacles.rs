@@ -75,7 +75,7 @@ pub fn of_standbys(number: u64, status: &Status, clients: &[Client]) -> Vec<Stri
     let mut found = Vec::new();
     let live = clients
         .iter()
-        .map(|it| it.node.to_lowercase())
+        .map(|entry| entry.node.to_lowercase())
         .collect_set();
     if status.standbys.is_empty() {
         found.push(

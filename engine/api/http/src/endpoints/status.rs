@@ -51,7 +51,7 @@ pub(crate) async fn at_client_agent(
             .map_err(|it| unreadable(it.to_string()))?,
         _ => return Ok(reply),
     };
-    let mut status = Status::decode(&json).map_err(|it| unreadable(it.to_string()))?;
+    let mut status = Status::decode(&json).map_err(|error| unreadable(error.to_string()))?;
     if let Some(agent) = context.gateway.observe_client_agent().await
         && status.add_client_agent(&agent)
     {

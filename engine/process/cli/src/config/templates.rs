@@ -245,9 +245,10 @@ fn sort(found: &mut [Address], order: &str) -> Option<()> {
             "type" => |a, b| a.ip.is_ipv6().cmp(&b.ip.is_ipv6()),
             _ => return None,
         };
-        match key.starts_with('-') {
-            true => found.cold_sort_by(|a, b| ascending(b, a)),
-            false => found.cold_sort_by(ascending),
+        if key.starts_with('-') {
+            found.cold_sort_by(|a, b| ascending(b, a));
+        } else {
+            found.cold_sort_by(ascending);
         }
     }
     Some(())

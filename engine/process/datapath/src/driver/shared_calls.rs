@@ -83,7 +83,11 @@ impl EventLoop {
     }
 
     pub(super) fn cancel_member(&self, member: MemberId) {
-        drop((self.calls.shared).with_groups(|groups| groups.cancel(member)));
+        drop(
+            self.calls
+                .shared
+                .with_groups(|groups| groups.cancel(member)),
+        );
         self.perform_actions();
     }
 
@@ -163,7 +167,9 @@ impl EventLoop {
             Response::Cursor(answer) => Some(answer.index),
             _ => None,
         };
-        (self.calls.shared).with_groups(|groups| groups.checked(boottime_ns(), group, index));
+        self.calls
+            .shared
+            .with_groups(|groups| groups.checked(boottime_ns(), group, index));
         self.perform_actions();
     }
 
@@ -209,7 +215,8 @@ impl EventLoop {
         }
         let saved = shared.with_groups(|groups| groups.saved_calls());
         if saved != shared.counted.get() {
-            (self.status_cache).count_saved_calls(shared.counted.replace(saved), saved);
+            self.status_cache
+                .count_saved_calls(shared.counted.replace(saved), saved);
         }
         if let Some(next_ns) = shared.with_groups(|groups| groups.next_step_ns())
             && shared.wakes_at_ns.get().is_none_or(|at_ns| next_ns < at_ns)

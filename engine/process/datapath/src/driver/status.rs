@@ -454,7 +454,8 @@ impl StatusCache {
 
     /// Records that this executor's number of blocking queries without a call of their own has changed.
     pub(super) fn count_saved_calls(&self, before: usize, now: usize) {
-        (self.saved_calls).fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+        self.saved_calls
+            .fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Sets a gauge of this executor that its core does not know. `None` removes it.

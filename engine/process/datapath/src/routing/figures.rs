@@ -164,7 +164,7 @@ impl Router {
         let departed = self.peer_set().departed.into_iter();
         let former = departed.filter(|it| it.member.voter && !it.pruned);
         // One former voter may be a single server that this one has replaced.
-        former.map(|it| it.member.name).collect_set().len() > 1
+        former.map(|former| former.member.name).collect_set().len() > 1
             || matches!(self.info().bootstrap, BootstrapMode::Expect(_))
     }
 

@@ -61,7 +61,7 @@ pub(crate) fn await_ports(config: &AgentConfig, stop: &OwnedFd) -> bool {
     let https = config.security.https_addresses.iter();
     let mut addresses = Vec::from_iter(https.copied().map(HttpAddress::Tcp));
     addresses.extend(config.http_addresses.iter().cloned());
-    addresses.cold_sort_by_key(|it| matches!(it, HttpAddress::Unix(_)));
+    addresses.cold_sort_by_key(|address| matches!(address, HttpAddress::Unix(_)));
     let mut is_first = true;
     while let Some(address) = addresses.iter().find(|it| is_in_use(it)) {
         if std::mem::take(&mut is_first) {

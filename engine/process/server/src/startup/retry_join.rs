@@ -111,7 +111,9 @@ impl Seed {
             .await?
             .map_err(io::Error::other)?;
         let before = self.printed.take().into_iter();
-        let before = before.map(|it| (it.name.clone(), it)).collect_map();
+        let before = before
+            .map(|entry| (entry.name.clone(), entry))
+            .collect_map();
         let mut printed: Vec<Rc<Self>> = Vec::new();
         for name in &names {
             let seed = before.get(name).cloned().unwrap_or_else(|| {

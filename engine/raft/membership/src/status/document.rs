@@ -151,8 +151,9 @@ impl Status {
     /// Adds problems, and updates the verdict and the summary.
     pub(super) fn add(&mut self, problems: Vec<Problem>) {
         self.problems.extend(problems);
-        self.problems
-            .cold_sort_by_key(|it| Reverse((it.severity, SYMPTOMS.contains(&&*it.kind))));
+        self.problems.cold_sort_by_key(|problem| {
+            Reverse((problem.severity, SYMPTOMS.contains(&&*problem.kind)))
+        });
         self.verdict = self
             .problems
             .first()

@@ -88,7 +88,7 @@ pub(super) fn append(
             [service.weights.passing, service.weights.warning],
             &service.tags,
         ),
-        failing.iter().map(|it| [&*it.status]).collect_set(),
+        failing.iter().map(|check| [&*check.status]).collect_set(),
     );
     serde_json::to_writer(out, &row).expect("plain data into memory");
 }

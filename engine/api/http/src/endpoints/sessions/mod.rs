@@ -135,7 +135,9 @@ pub(crate) async fn renew(call: &mut Call<'_>) -> Outcome {
     let principal = call.principal().await?;
     let context = call.context;
     let begun = Instant::now();
-    let batched = (context.renewals).renew(&context.gateway, &context.acl_resolver, principal, id);
+    let batched = context
+        .renewals
+        .renew(&context.gateway, &context.acl_resolver, principal, id);
     let document = match batched.await {
         Some(Renewed { written, response }) => {
             context.meter.time(Timed::SessionRenew, begun);

@@ -51,7 +51,7 @@ impl Draft {
         let by_name = own_files
             .iter()
             .chain(&generated)
-            .map(|it| (it.file_name(), it.clone()))
+            .map(|item| (item.file_name(), item.clone()))
             .collect_map();
         let as_installed =
             |text: String| text.replace(&*root.to_string_lossy(), &target.root.to_string_lossy());

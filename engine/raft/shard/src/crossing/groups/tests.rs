@@ -108,7 +108,9 @@ impl Model {
         self.arrivals += 1;
         let id = ClientId::default();
         let client = Client {
-            member: (self.groups).join(self.now_ns, key, id, SHARD, &query, self.arrivals),
+            member: self
+                .groups
+                .join(self.now_ns, key, id, SHARD, &query, self.arrivals),
             query,
             applied_at_arrival: self.applied,
             deadline_ns,

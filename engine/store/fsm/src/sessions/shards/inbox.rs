@@ -168,7 +168,10 @@ pub(super) fn take_page(
 ) {
     store_cursor(txn, index, to.clone());
     let known_key = |id: &str| KnownSession(id).primary_key();
-    let live = sessions.iter().map(|it| known_key(&it.id)).collect_set();
+    let live = sessions
+        .iter()
+        .map(|session| known_key(&session.id))
+        .collect_set();
     let last = to.set_after.as_deref().map(known_key);
     let all = txn.tables().system_metadata.view();
     let mut rows = all.prefix(KnownSession::PREFIX.as_bytes());
